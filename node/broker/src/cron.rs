@@ -1,6 +1,7 @@
 //! Parses cron expressions, and computes their next runs in a time zone.
 //!
-//! Wiber's schedules follow Debian's cron, and those of NATS clients follow `nats-server`. [`Dialect`] has the differences.
+//! Wiber's own schedules follow Debian's cron. The schedules of NATS clients follow `nats-server`. [`Dialect`]
+//! describes the differences.
 
 mod aws;
 mod fields;
@@ -63,8 +64,8 @@ pub enum CronError {
 
 pub(crate) struct Cron {
     fields: Vec<Values>,
-    /// Whether both the day of the month and the day of the week are restricted. A date then needs to match only one of
-    /// the two.
+    /// Whether a date matches if either its day of the month or its day of the week matches. True when both fields are
+    /// restricted, as in `0 0 13 * fri`.
     takes_either_day: bool,
     /// Whether each matching local time runs exactly once, even at a daylight saving change. If false, a skipped time
     /// does not run and a repeated time runs twice.
@@ -164,9 +165,9 @@ impl Cron {
         }
     }
 
-    /// Corrects the time of a run after the time zone's rules have changed. `second` is the time that was planned under
-    /// the other rules. Returns the run that is nearest to `second` under this node's rules. Runs at or before `past`
-    /// are not considered.
+    /// Corrects the time of a planned run after the time zone's rules have changed. `second` is the time that was
+    /// planned under different rules. Returns the run that is nearest to `second` under this node's rules, ignoring
+    /// runs at or before `past`.
     pub(crate) fn nearest_run(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(MAX_ZONE_SHIFT_SECONDS));
@@ -203,8 +204,8 @@ impl Cron {
         Some(late)
     }
 
-    /// Returns the first Unix second after `second` whose local time matches the cron fields. `offset` gives the time
-    /// zone's offset from UTC, in seconds, at a given Unix second.
+    /// Returns the first Unix second after `second` whose local time matches the cron fields. `offset` maps a Unix
+    /// second to the time zone's offset from UTC, in seconds.
     fn next_match(&self, second: i64, offset: impl Fn(i64) -> Option<i64>) -> Option<i64> {
         let (mut at, has) = (second + 1, |field: usize, value: u32| {
             self.fields[field].has(value)

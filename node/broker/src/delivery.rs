@@ -1,5 +1,5 @@
-//! Serves consumer groups. The replicated state decides who gets which record ([`wiber_state::Consumers`]); these modules
-//! read the records, and commit what clients and nodes do.
+//! Serves consumer groups. The replicated state ([`wiber_state::Consumers`]) assigns records to consumers. These
+//! modules read the assigned records, and commit the actions of clients and nodes to the log.
 //!
 //! Members, pulls and NATS consumers share two steps: `forecast.rs` waits until a request is worth a commit, and
 //! `load.rs` reads the granted records.

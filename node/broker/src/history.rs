@@ -1,16 +1,17 @@
 //! Compares the committed log of this node with those of the other members.
 //!
-//! The problem: a data folder that was restored from an old copy has forgotten entries and votes. Two such nodes can
-//! elect a leader and commit other entries in place of those that a third node has already committed. The Raft engine
-//! never notices this, because it assumes that committed entries are the same everywhere. The log ids do not tell the
-//! difference either: both histories may contain the same term and index with different contents.
+//! The problem: a data folder that was restored from an old copy has forgotten entries and votes. Two restored nodes
+//! can elect a leader, and commit new entries at indexes where a third node has already committed different entries.
+//! The Raft engine never notices this, because it assumes that committed entries are the same everywhere. Log ids do
+//! not reveal it either: both logs can have an entry with the same term and index but different contents.
 //!
 //! The method: [`crate::cluster::divergence::monitor`] asks each member for a hash over its committed log, once for
-//! each connection and then regularly. Until the answer is there, no message of the Raft engine is sent to the member.
-//! If the histories differ, no such message is ever sent or accepted, so neither node overwrites the other's entries.
-//! [`standing`] decides which side of such a conflict stays in service: only the side that a majority supports.
+//! each connection and then regularly. No Raft message is sent to the member until its answer arrives. If the logs
+//! differ, the two nodes exchange no Raft messages at all, so neither overwrites the other's entries. [`standing`] then
+//! decides which side of the conflict stays in service: only the side that a majority supports.
 //!
-//! Retention deletes entries that another node may still have to compare. [`deleted`] remembers what is needed for that.
+//! Retention can delete entries that another node still needs to compare. [`deleted`] keeps fingerprints of the deleted
+//! entries for that purpose.
 
 mod answer;
 pub(crate) mod compare;
@@ -37,7 +38,7 @@ use crate::{
 /// The result of the last comparison with one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Comparison {
-    /// The [`Connected::number`] of the connection on which the logs were compared. A new connection needs a new
+    /// The [`Connected::number`] of the connection that was used for the comparison. A new connection needs a new
     /// comparison.
     pub(crate) connection: u64,
     /// The last entry that the member had committed.
@@ -45,7 +46,7 @@ pub(crate) struct Comparison {
     pub(crate) agreement: LogAgreement,
 }
 
-/// Whether two committed logs are the same, as far as both nodes have committed them.
+/// Whether two committed logs are the same, up to the lower of the two commit indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogAgreement {
     /// The logs are the same up to the entry `up_to`. `None` if they have no common entry that could be compared.
@@ -54,7 +55,7 @@ pub(crate) enum LogAgreement {
     Differs { from: u64 },
 }
 
-/// What this node knows about the committed logs of the other members.
+/// The results of comparing this node's committed log with those of the other members.
 pub(crate) struct Histories {
     pub(crate) log: LogStore,
     pub(crate) deleted: Arc<DeletedEntries>,
@@ -92,7 +93,7 @@ impl Histories {
         }
     }
 
-    /// Returns a warning about members with a different log, if this node stays in service without them.
+    /// Returns a warning if some members have a conflicting log but this node stays in service.
     pub(crate) fn warning(&self) -> Option<String> {
         let conclusion = self.conclusion.read();
         let goes_on =
@@ -103,8 +104,8 @@ impl Histories {
             .map(|conclusion| conclusion.text.clone())
     }
 
-    /// Returns whether this node may send messages to the peer. `None` if the logs were not compared on the link's
-    /// current connection yet.
+    /// Decides whether Raft messages can be sent to `peer`: `Some(Ok)` allows them, and `Some(Err)` refuses them.
+    /// Returns `None` if the logs were not compared on the link's current connection yet.
     fn send_permission(&self, link: &Link, peer: RaftId) -> Option<Result<(), LinkError>> {
         let Some(connected) = link.connected() else {
             return self.refusal(peer).map(|reason| Err(link.refused(reason)));
@@ -130,16 +131,16 @@ impl Histories {
         format!("{name} has committed log entry {index}, which this node lacks")
     }
 
-    /// Returns whether this node may become the leader: it lacks no committed entry, and it is not outvoted in a
-    /// conflict between logs.
+    /// Returns whether this node is allowed to become the leader. It must have all committed entries, and must not be
+    /// outvoted in a conflict between logs.
     pub(crate) fn may_lead(&self) -> bool {
         let conclusion = self.conclusion.read();
         !conclusion.as_ref().is_some_and(ConflictOutcome::is_outvoted) && self.missing().is_none()
     }
 
     /// Returns whether to deny the vote to a candidate whose log ends at `last`. The vote is denied if the candidate
-    /// lacks an entry known to be committed. It is also denied if this node has lost acknowledged entries and the
-    /// candidate may lack them too.
+    /// lacks an entry known to be committed. It is also denied if this node has lost entries that it had acknowledged,
+    /// unless the candidate's log reaches the highest log id that a lost entry could have had.
     pub(crate) fn should_deny_vote(&self, last: Option<LogId>) -> bool {
         self.known_committed().map(|(entry, _)| entry) > last || self.log.lost_entries_bound().is_above(last)
     }
@@ -168,15 +169,15 @@ impl Histories {
         *reported = committed.map(|entry| (entry, leader)).max(*reported);
     }
 
-    /// Call this before retention deletes the log up to the index `last`. It saves enough about those entries that
-    /// other nodes can still compare their logs with this node's.
+    /// Saves the marks (fingerprints) that other nodes need to compare their logs with this node's log after a
+    /// deletion. Call this before retention deletes the log up to the index `last`.
     pub(crate) async fn prepare_deletion(&self, last: u64) -> io::Result<()> {
         let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
         runtime::blocking(move || deleted.save_marks(&log, last)).await?
     }
 
-    /// Returns `(log id, member)`: the newest entry that any member is known to have committed, and that member's id.
-    /// Ignores members whose history differs from this node's.
+    /// Returns the newest entry that any member is known to have committed, as `(log id, member's id)`. Ignores members
+    /// whose committed log conflicts with this node's.
     pub(crate) fn known_committed(&self) -> Option<(LogId, RaftId)> {
         if mutant::is_broken(Mutant::HistoriesNotCompared) {
             return None;
@@ -218,11 +219,12 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// Returns the reason to exchange no Raft messages with `peer`, if any.
+    /// Returns why this node must not exchange Raft messages with `peer`, or `None` if it can.
     ///
     /// If the majority has a different committed log than this node, this node refuses all peers. Otherwise it refuses
     /// only the peers whose logs differ from its own. So while neither side of a conflict has a majority, both sides
-    /// keep talking to the members whose logs contradict neither side. Those members then decide the conflict.
+    /// still exchange messages with the members whose logs contradict neither side. The side that those members follow
+    /// wins the conflict.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()
@@ -237,9 +239,9 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// Returns an error text if this node lacks a committed entry or may have lost one. The node must not lead then,
-    /// because it would overwrite the entry on other nodes. This check matters only after data loss; normally, Raft's
-    /// election rules keep such a node from being elected.
+    /// Returns an error text if this node lacks a committed entry, or might have lost a committed entry. The node must
+    /// not lead then, because it would overwrite the entry on other nodes. This check matters only after data loss.
+    /// Normally, Raft's election rules already prevent the election of a node that lacks committed entries.
     fn missing(&self) -> Option<String> {
         if self.log.first_possibly_lost_index().is_some() {
             return Some("this node may have lost the last entries of its log".to_owned());

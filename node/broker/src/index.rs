@@ -73,15 +73,15 @@ pub(crate) struct Index {
     /// The log that damaged segments are rebuilt from.
     log: Log,
     writing: Mutex<SnapshotOnDisk>,
-    /// The disk space that the next snapshot may need, in bytes.
+    /// The number of bytes that should be reserved on disk for the next snapshot.
     expected_bytes: watch::Sender<u64>,
-    /// The disk space that is reserved for the next snapshot now.
+    /// The number of bytes that are actually reserved on disk for the next snapshot.
     held_bytes: AtomicU64,
     /// The size of the newest checkpoint that was encoded.
     checkpoint_bytes: AtomicU64,
     /// The metadata of the snapshot on disk. `None` if there is no snapshot.
     known_cut: Mutex<Option<cut_file::SnapshotInfo>>,
-    /// The largest snapshot whose spare copy stays in memory. A larger spare copy is written to a file.
+    /// Maximum size of a snapshot's spare copy in memory, in bytes. A larger spare copy is written to a file.
     max_spare_bytes: usize,
     /// Whether a reader has found both the snapshot and its spare copy damaged.
     is_cut_lost: AtomicBool,
@@ -116,12 +116,14 @@ impl Index {
         if written.cut.is_some_and(|cut| segment.meta.first_index <= cut) {
             return Ok(());
         }
-        // Reserve space for retention's next snapshot first, because this segment may fill the disk.
+        // Reserve space for retention's next snapshot first. If this segment filled the disk, retention could not write
+        // that snapshot.
         self.reserve_if_possible(&mut written, self.record_checkpoint_size(segment))?;
         self.write(segment, &mut written.packer)
     }
 
-    /// Notes the size of a segment's checkpoint, and returns the size that a snapshot at the segment's end would have.
+    /// Stores the size of the segment's checkpoint in `checkpoint_bytes`. Returns the size that a snapshot at the
+    /// segment's end would have.
     fn record_checkpoint_size(&self, segment: &SealedSegment) -> u64 {
         let snapshot_bytes = segment.snapshot_bytes();
         self.checkpoint_bytes
@@ -312,8 +314,8 @@ impl Index {
         )
     }
 
-    /// Deletes segments durably. Set `removed` if the caller has deleted other files in the directory, so that those
-    /// deletions become durable too.
+    /// Deletes segment files, and syncs the directory to make the deletion durable. Pass `removed` as true if the
+    /// caller has deleted other files in the directory, so that it is synced even if `firsts` is empty.
     fn remove(&self, firsts: impl Iterator<Item = u64>, mut removed: bool) -> io::Result<()> {
         for first in firsts {
             let path = self.dir.join(segment_file_name(first));

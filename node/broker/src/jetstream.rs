@@ -1,5 +1,5 @@
-//! The rules of `JetStream`, for the NATS port and for the broker's own tasks: the configurations of streams and
-//! consumers, and how a NATS message becomes a record. `docs/nats.md` describes them for users.
+//! The `JetStream` logic that the NATS port and the broker's own tasks share: the configurations of streams and
+//! consumers, and the conversion of a NATS message into a record. `docs/nats.md` describes the behaviour for users.
 
 pub mod acks;
 pub(crate) mod advisory;

@@ -1,5 +1,6 @@
-//! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. The program runs a [`Broker`], and
-//! gives each port only a [`Session`].
+//! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. The executable runs a
+//! [`Broker`]. Each port accesses the broker only through a [`Session`].
+//!
 //! `ARCHITECTURE.md` describes the path of a message through these modules.
 
 // The async delivery task of a NATS consumer nests futures more deeply than the compiler's default limit allows.

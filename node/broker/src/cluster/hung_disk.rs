@@ -31,7 +31,7 @@ use crate::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The time that other nodes need to notice a stall of their own disks, if all disks stalled at once.
+/// If all disks stall at once, the other nodes notice their own stalls within this time.
 const PEER_STALL_DETECTION_TIME: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
 
 impl Replica {
@@ -107,7 +107,7 @@ pub(crate) async fn step_aside_while_hung(replica: Arc<Replica>, names: Arc<Name
     while service.wait_for(|out| out.disk_hangs.is_some()).await.is_ok() {
         let withdraw = async {
             await_successors(&replica).await;
-            // If no node takes over in time, the others elect one after their election timeout.
+            // If the handover times out, the other nodes elect a new leader after their election timeout.
             drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
             replica.disk.is_muted.store(true, Relaxed);
             std::future::pending::<()>().await;
@@ -141,9 +141,9 @@ async fn await_successors(replica: &Replica) {
         } else if committed > replica.log.log().flushed_index()
             || replica.process_running_time() >= needed_at + PEER_STALL_DETECTION_TIME
         {
-            // Return, because the disks of the other nodes work. There are two proofs. If an entry is committed that
-            // this node has not flushed, the other nodes must have flushed it. And if a majority still reports no stall
-            // after `PEER_STALL_DETECTION_TIME`, those nodes have had enough time to notice one.
+            // The disks of the other nodes work, so stop waiting. Either condition proves that. If an entry is
+            // committed that this node has not flushed, the other nodes must have flushed it. And after
+            // `PEER_STALL_DETECTION_TIME`, the other nodes would have noticed and reported a stall of their own disks.
             return;
         }
         replica.await_period(CHECK_INTERVAL).await;

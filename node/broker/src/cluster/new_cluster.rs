@@ -1,11 +1,11 @@
-//! `--force-new-cluster`: makes a node whose cluster has lost its majority for good the first member of a new cluster.
+//! `--force-new-cluster`: starts a new cluster from one node, after the old cluster has permanently lost its majority.
 //!
-//! The node keeps its log and gets a new identity: a new cluster id and a new Raft id. So the members of the old cluster
-//! can neither reach it nor be reached by it. The node writes the new membership to the log when it opens the log
+//! The node keeps its log and gets a new identity: a new cluster id and a new Raft id. So it can no longer communicate
+//! with the members of the old cluster. The node writes the new membership to the log when it opens the log
 //! ([`ContinuedLog::founding_entry`]).
 //!
-//! This is also the only way to give up entries in the middle of a log. New messages then reuse the offsets of
-//! the lost messages. Readers can detect that by the changed cluster id.
+//! This is also the only way to give up entries in the middle of a log. New messages then reuse the offsets of the lost
+//! messages. Readers can detect the reuse because the cluster id has changed.
 
 mod give_up;
 mod losses;
@@ -88,9 +88,9 @@ pub fn force_new_cluster(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // If an earlier start has already forced a new cluster, the options may merely be left over in a service's command
-    // line. `--prepare` is never left over there. So `--give-up-entry` for another entry counts as a new request only
-    // together with `--prepare`.
+    // If an earlier start has already forced a new cluster, the operator may have forgotten to remove the options from
+    // the service's command line. `--prepare` is never part of that command line. So a `--give-up-entry` for another
+    // entry counts as a new request only together with `--prepare`.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
@@ -187,16 +187,17 @@ fn read_folder_contents(folder: &DataDir, options: LogOptions) -> anyhow::Result
     })
 }
 
-/// Asks the other members of the old cluster for their status, and returns those that answer. A process that has only
-/// the name of a member, but not its data, does not count.
+/// Asks the other members of the old cluster for their status, and returns those that answer. Ignores a process that
+/// runs under a member's name but without that member's data.
 fn answering_members(
     membership: &Membership,
     identity: &Identity,
     own: &NodeSpec,
     config: &ClusterConfig,
 ) -> anyhow::Result<RunningMembers> {
-    // If this node's address differs from its address in the stored membership, the node may run in a copy of the
-    // cluster. The other stored addresses then lead to the original cluster, whose nodes must not count as peers.
+    // If this node's address differs from its address in the stored membership, this node might be part of a copy of
+    // the cluster. The other stored addresses would then lead to the original cluster, and its nodes must not count as
+    // peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member_from_spec(own));
     let others = membership
         .members
@@ -238,9 +239,11 @@ fn ensure_majority_lost(
     );
 }
 
-/// Returns an error if a running member's log is newer than this node's, which ends with `last`. That log may contain
-/// acknowledged messages. As in an election, the term counts first: a former leader can have a long log that was never
-/// committed.
+/// Returns an error if a running member's log is newer than this node's log, because the newer log could contain
+/// acknowledged messages that this node lacks. `last` is this node's last entry.
+///
+/// As in an election, logs are compared by term first and by length second: a former leader can have a long log that
+/// was never committed.
 fn ensure_newest_log(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Result<()> {
     let ends = answering.values().map(|status| {
         let term = status.terms.last().map(|run| run.term);

@@ -1,9 +1,9 @@
-//! Repairs damage in this node's log with the copies of other nodes, as in Alagappan and others, "Protocol-Aware Recovery
+//! Repairs damage in this node's log with copies from other nodes, as in Alagappan and others, "Protocol-Aware Recovery
 //! for Consensus-Based Storage" (FAST 2018).
 //!
-//! This file repairs an open log, and [`at_start`] repairs a log that fails to open. [`scrubber`] finds damage before a
-//! reader does. [`lost_tail`] handles damage that cannot be told from an interrupted write. [`files`] repairs all other
-//! files of a node, and [`cut`] copies another node's snapshot.
+//! This file repairs an open log, and [`at_start`] repairs a log that fails to open. [`scrubber`] looks for damage in
+//! the background, to find it before a read hits it. [`lost_tail`] handles damage that looks the same as an interrupted
+//! write. [`files`] repairs all other files of a node, and [`cut`] copies another node's snapshot.
 
 pub(crate) mod at_start;
 pub(crate) mod copies;
@@ -33,7 +33,7 @@ use crate::{
 /// The pause after a failed repair. It doubles up to [`MAX_REPAIR_BACKOFF`], because each attempt scans a segment.
 const FIRST_REPAIR_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_REPAIR_BACKOFF: Duration = Duration::from_secs(2);
-/// A leader hands over its leadership once it has led with a damaged log for this long.
+/// If a leader's log stays damaged for this long, the leader hands leadership over.
 const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// What `/status` shows about damage, repairs and scrubbing.
@@ -95,8 +95,8 @@ fn describe_entries(entries: &Range<u64>) -> String {
 /// Why a range of damaged log entries could not be repaired.
 struct Unrepaired {
     reason: String,
-    /// Whether this node is the leader and can commit nothing because of the damage, while the other nodes could elect
-    /// a new leader among themselves.
+    /// Whether the damage stops this leader from committing anything, although the other nodes could elect a new leader
+    /// without it. If so, this node keeps trying to hand leadership over.
     blocks_cluster: bool,
 }
 
@@ -210,9 +210,9 @@ async fn repair_gap(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(
     }
 }
 
-/// Returns whether this node is a leader that blocks all commits, and that the other voters could replace. That is the
-/// case if the unreadable entries in `gap` are uncommitted, and a majority of the voters has answered that it lacks
-/// them. `silent` names the members that did not answer. All other members count as lacking the entries.
+/// Returns whether this node is a leader that blocks all commits, and the other voters could replace it. Both
+/// conditions must hold: the unreadable entries in `gap` are uncommitted, and a majority of the voters lacks them.
+/// `silent` names the members that did not answer. All other members count as lacking the entries.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

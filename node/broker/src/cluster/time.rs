@@ -25,7 +25,7 @@ use crate::{
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
-/// Says in which voter sets each node votes: `(this node's sets, [(other member, its sets)])`. During a membership
+/// The voter sets that each node belongs to: `(this node's sets, [(other member, its sets)])`. During a membership
 /// change there are two sets, the old voters and the new voters.
 pub(crate) type Voters = (VoterSets, Vec<(Member, VoterSets)>);
 
@@ -73,7 +73,7 @@ struct ClockSyncTask {
     voters: Option<Voters>,
     own_crc: u32,
     update_due_ns: i64,
-    /// How far injected faults had shifted the wall clock at the last update of cluster time.
+    /// The total shift of the wall clock caused by injected faults, as of the last update of cluster time.
     injected_ns: i64,
     log_due_ns: i64,
 }

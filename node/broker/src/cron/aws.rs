@@ -1,5 +1,5 @@
-//! Recognises AWS cron expressions. Also translates the weekday numbers of AWS and Quartz, in which Sunday is 1 instead
-//! of 0.
+//! Recognises AWS cron expressions. Also translates weekday numbers from AWS and Quartz, which number Sunday as 1
+//! instead of 0.
 
 use super::fields::{FIELDS, HOUR_FIELD, MONTH_FIELD, WEEKDAY_FIELD};
 

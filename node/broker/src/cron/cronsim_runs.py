@@ -13,8 +13,8 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError  # type: ignore[import-not-found]  # The type checker has another environment.
 
-# In order, these zones change their clocks at 01:00 UTC, at 02:00, at midnight, in the southern hemisphere, by half an
-# hour, and never.
+# These zones cover different kinds of clock change. In order: at 01:00 UTC, at 02:00, at midnight, in the southern
+# hemisphere, by half an hour, and no change at all.
 ZONES = "Europe/Berlin Europe/London America/New_York America/Havana America/Santiago Australia/Sydney Australia/Lord_Howe Asia/Kolkata UTC"
 MONTHS, DAYS = ["jan", "FEB", "mar", "Apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"], ["sun", "MON", "tue", "wed", "Thu", "fri", "sat"]
 YEAR_2024 = 1_704_067_200
@@ -51,7 +51,7 @@ for _ in range(int(sys.argv[1])):
     ours = theirs = dice.choice([five, five, f"{field(0, 59, 0.05)} {five}"])
     is_fixed = "*" not in (minute[0], hour[0])
     if ours != five and jumps and is_fixed:
-        # Give cronsim five fields, because only then does it follow Debian's rule for daylight saving changes.
+        # Pass five fields to cronsim. With six fields, it does not follow Debian's rule for daylight saving changes.
         ours, theirs = f"0 {five}", five
     if zone.key == "Australia/Lord_Howe" and not is_fixed:
         # Skip this case: cronsim misses matches when the clocks change by half an hour.

@@ -58,13 +58,15 @@ pub(super) fn with_sunday_last(days: &str) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
-/// A day whose date depends on the month. The forms are those of Quartz; days of the week count from Sunday as 0.
+/// A day whose date depends on the month, such as the last Friday. The syntax comes from Quartz, but the days of the
+/// week are numbered from Sunday as 0.
 #[derive(Clone, Copy)]
 pub(super) enum MovingDay {
-    /// `L` or `L-2`: this many days before the last day of the month.
+    /// `L` (the last day of the month) or `L-2` (two days earlier). The value is the number of days before the last
+    /// day.
     BeforeEnd(u32),
-    /// `15W`: the day from Monday to Friday that is nearest to the 15th, within the month. `None` is `LW`, the month's
-    /// last workday.
+    /// `15W`: the workday (Monday to Friday) nearest to the 15th, within the same month. `None` stands for `LW`, the
+    /// month's last workday.
     Workday(Option<u32>),
     /// `friL`: the last Friday of the month. Holds the day of the week.
     Last(u32),

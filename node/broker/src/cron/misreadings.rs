@@ -1,5 +1,5 @@
-//! Finds cron expressions that are valid, but probably do not do what their authors meant. Each warning says what the
-//! expression does, and how to write the likely intention.
+//! Finds cron expressions that are valid but probably mistaken. Each warning says when the expression really runs, and
+//! how to write the schedule that its author probably wanted.
 
 use chrono::NaiveDate;
 use tz::TimeZone;
@@ -12,7 +12,8 @@ use super::{
     split_fields,
 };
 
-/// For each field: `(unit, cycle after which the field wraps around, units per cycle)`.
+/// For each field: `(unit, cycle, units per cycle)`. For example, the minute field wraps around after an hour, which is
+/// 60 minutes.
 const CYCLES: [(&str, &str, usize); 6] = [
     ("second", "minute", 60),
     ("minute", "hour", 60),
@@ -22,8 +23,8 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// A step such as `*/45` in the minute field restarts each hour, so it runs at :00 and :45, more often than every 45
-/// minutes. The step gets a warning if its runs exceed this percentage of the runs of a true interval.
+/// A step gets a warning if it runs more often than this percentage of the rate of a true interval. For example, `*/45`
+/// in the minute field restarts each hour. So it runs at :00 and :45, which is 150% of the rate of "every 45 minutes".
 const MAX_RUNS_PERCENT: usize = 110;
 
 /// Returns a warning if a schedule's cron `expression` probably does not do what its author meant.
@@ -63,9 +64,9 @@ fn other_dialect_warning(written: &[&str], words: &[&str]) -> Option<String> {
             "? in the {name} matches every {name}; write the {name} that you want, or *"
         ));
     }
-    // Warn about weekday numbers next to a `?`. The `?` suggests an expression from Quartz or AWS, where 1 is Sunday,
-    // while in Wiber 1 is Monday. But Spring also uses `?`, and numbers the days as Wiber does. So do not warn if the
-    // field contains `0` or is `1-5`, which suggests Spring.
+    // Warn if an expression has both weekday numbers and a `?`. The `?` suggests that it comes from Quartz or AWS,
+    // where 1 is Sunday. In Wiber, 1 is Monday. But Spring also uses `?`, and numbers the days like Wiber. So do not
+    // warn if the field contains `0` or is `1-5`, since both suggest Spring.
     let (days, named) = (
         words[WEEKDAY_FIELD],
         aws::weekday_numbers_to_names(words[WEEKDAY_FIELD]),
@@ -78,8 +79,8 @@ fn other_dialect_warning(written: &[&str], words: &[&str]) -> Option<String> {
     })
 }
 
-/// Warns about a step such as `*/90` in the field at the position `at`. Authors mistake a step for an interval, but it
-/// only picks values within its own field.
+/// Warns about a step such as `*/90` in the field with the index `at`. Authors read `*/90` as "every 90 minutes", but a
+/// step only selects values within its own field, here 0 to 59.
 fn step_warning(cron: &Cron, word: &str, at: usize) -> Option<String> {
     let ((unit, cycle, count), field) = (CYCLES[at], FIELDS[at]);
     let (name, first, ..) = field;

@@ -270,7 +270,8 @@ fn generated_expressions_run_when_cronsim_says() {
         return eprintln!("skipped: cronsim is not installed");
     }
     assert!(output.status.success(), "{errors}");
-    // Counts the intervals between two runs by what the clocks do in them: `[go back, do not change, go forward]`.
+    // Counts the intervals between consecutive runs, by the kind of clock change during the interval: `[set back,
+    // unchanged, set forward]`.
     let mut steps = [0; 3];
     for line in str::from_utf8(&output.stdout).unwrap().lines() {
         let words: Vec<_> = line.split('\t').collect();

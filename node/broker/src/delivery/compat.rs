@@ -103,7 +103,7 @@ impl MemberHandle {
         Box::new(move || records.into_iter().for_each(|record| unsent.remove(record)))
     }
 
-    /// Gives back an assigned record that was deleted before it could be sent.
+    /// Tells the coordinator that the assigned record at `offset` was deleted before it could be sent.
     pub async fn report_deleted(&self, offset: u64) {
         // Ignore a failed send: if the coordinator has ended, the member no longer holds any records.
         drop(
@@ -183,7 +183,8 @@ type Key = (Arc<str>, Arc<str>);
 pub(crate) struct Coordinators {
     running: Mutex<BTreeMap<Key, RunningCoordinator>>,
     idle: Mutex<IdleHistories>,
-    /// `(latest term in which this node ran a coordinator, start time of that term's first coordinator)`.
+    /// `(term, start time)` of the first coordinator that this node started in its latest term with coordinators. Used
+    /// by `time_as_leader`.
     first_start: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -206,9 +207,9 @@ impl Coordinators {
             .map_or(0, |running| running.members.load(Relaxed))
     }
 
-    /// Tells a group's coordinator that this node, the leader of `term`, has queued acknowledgements of `offsets`. The
-    /// hint is dropped if the coordinator is busy. The coordinator then sees the acknowledgements when they are
-    /// committed.
+    /// Tells a group's coordinator that this node, the leader of `term`, has queued acknowledgements of `offsets`. If
+    /// the coordinator's queue is full, the message is dropped. The coordinator then sees the acknowledgements later,
+    /// when they are committed.
     pub(crate) fn expect_acks(
         &self,
         term: u64,
@@ -226,8 +227,8 @@ impl Coordinators {
         }
     }
 
-    /// Returns the time since this node started its first coordinator in `term`. Every delivery by an earlier leader is
-    /// at least that old.
+    /// Returns the time since this node started its first coordinator in `term`. This is a lower bound for the age of
+    /// any delivery made by an earlier leader.
     fn time_as_leader(&self, term: u64) -> Duration {
         let mut first_start = self.first_start.lock();
         match *first_start {

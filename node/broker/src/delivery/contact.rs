@@ -1,19 +1,19 @@
-//! Finds out which jobs have reached the worker of a member.
+//! Finds out which jobs have reached a member's worker.
 //!
-//! A node sees no difference between a handler that blocks its process and a process that is frozen. It can only tell
-//! whether the worker gave a sign of life after a job was sent, or just before. If so, the worker may be busy with that
-//! job. If not, the worker was already frozen or blocked, and has not seen the job.
+//! To the node, a handler that blocks its process looks the same as a frozen process. The node can only check whether
+//! the worker showed a sign of life after a job was sent, or just before. If so, the job counts as received, because
+//! the worker could be busy with it. If not, the worker was already frozen or blocked, and has not seen the job.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// After a worker's `TAKEN` command, which confirms that it has received a job, further jobs sent within this time
-/// count as received without their own `TAKEN`.
+/// A worker sends `TAKEN` to confirm that it has received a job. Jobs sent within this time after a `TAKEN` also count
+/// as received, without a `TAKEN` of their own.
 const TAKEN_VALIDITY: Duration = Duration::from_millis(5);
-/// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
-/// identifies such a library.
+/// Libraries for log format 4 do not send `TAKEN`. They send a `PING` every half second instead. If the time between
+/// two pings is in this range, the worker is classified as `HeartbeatKind::Pings`.
 const PING_INTERVAL_RANGE: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PING_VALIDITY: Duration = Duration::from_millis(1_500);
 
@@ -23,7 +23,7 @@ type EndedDeliveries = (u64, u64);
 /// How a worker shows the node that it is still running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum HeartbeatKind {
-    /// The worker gives no regular signs of life, so every job that was sent counts as having reached it.
+    /// The worker sends no regular signs of life, so the node assumes that it has received every job that was sent.
     #[default]
     Silent,
     /// The worker sends `PING` regularly. Its answers to jobs also count as signs of life.
@@ -55,7 +55,7 @@ impl SignsOfLife {
 
     /// For a worker that sends `PING`, counts an answer to a job as a sign of life. Answers arrive on other
     /// connections, so this function infers them from the member's counters in `ended`. If a delivery has ended since
-    /// the last call and none has timed out, the worker must have answered.
+    /// the last call and no delivery has timed out, the worker must have answered.
     fn detect_job_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
         if self.heartbeat_kind == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
@@ -72,7 +72,7 @@ pub(super) struct WorkerContact {
 }
 
 impl WorkerContact {
-    /// Notes a `PING`. The initial `HOLD` command counts as the first ping.
+    /// Records that the worker has sent a `PING`. The initial `HOLD` command counts as the first ping.
     pub(super) fn record_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
         signs.spoke = Some(now);
@@ -94,13 +94,14 @@ impl WorkerContact {
         signs.record_sign_of_life(now);
     }
 
-    /// Checks for new answers when the member has no jobs left. Without this check, the member's last answer would be
-    /// noticed only when the next job is sent, and would be mistaken for a fresh sign of life.
+    /// Checks for new answers. Call it when the member has no jobs left. Otherwise the member's last answer would be
+    /// detected only when the next job is sent, and would be mistaken for a fresh sign of life.
     pub(super) fn record_idle(&self, ended: EndedDeliveries, now: Instant) {
         self.signs.lock().detect_job_answers(ended, now);
     }
 
-    /// Notes that the deliveries up to the number `last` are being sent.
+    /// Records that the deliveries up to the number `last` are being sent. They count as received at once if the worker
+    /// has shown a recent sign of life.
     pub(super) fn record_sent(&self, last: u64, ended: EndedDeliveries, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();
         signs.detect_job_answers(ended, now);
@@ -118,8 +119,9 @@ impl WorkerContact {
         }
     }
 
-    /// Returns the number of the last delivery that has reached the worker. Later deliveries may be given back to the
-    /// group. `None` means that none may be given back. `oldest` is the delivery number of the member's oldest job.
+    /// Returns the number of the last delivery that has reached the worker. The caller can safely return later
+    /// deliveries to the group. `None` means that all deliveries must stay with the worker. `oldest` is the delivery
+    /// number of the member's oldest job.
     pub(super) fn last_received_delivery(
         &self,
         oldest: u64,
@@ -130,8 +132,8 @@ impl WorkerContact {
         signs.detect_job_answers(ended, now);
         match signs.heartbeat_kind {
             HeartbeatKind::Silent => None,
-            // The worker has received its oldest job, and that job's handler may be blocking the worker's process.
-            // Return none of the worker's jobs to the group, because the worker would still run them later.
+            // The worker has received its oldest job, and that job's handler might be blocking the worker's process.
+            // Leave all jobs with the worker, because it will still run them when the handler returns.
             HeartbeatKind::Pings if oldest <= signs.reached => None,
             HeartbeatKind::Pings | HeartbeatKind::Confirms => Some(signs.reached),
         }

@@ -70,16 +70,16 @@ fn due_dead_letters(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    // On a full disk, write only the dead letters of queues. Any other dead letter would be refused, and that would
-    // fail the whole commit, including the dead letters of queues.
+    // On a full disk, write only the dead letters of queues. The dead letter of any other topic would be refused, and a
+    // single refusal fails the whole commit.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(MAX_LETTERS_PER_COMMIT)
         .collect()
 }
 
-/// Commits as many of the `due` dead letters as fit in one commit. Returns the consumers whose letters have failed,
-/// which must pause.
+/// Commits as many of the `due` dead letters as fit in one commit. Returns the consumers whose dead letters could not
+/// be written, so that the caller can delay their next attempt.
 async fn write_dead_letters(
     replica: &Replica,
     stamper: &Stamper,

@@ -61,7 +61,7 @@ fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Re
     let header = |name| letter::header(&dead.record, name);
     job.error = header("dead-error").map(str::to_owned);
     // Show the `dead-reason` header only if it has one of the known values. Any publisher can write arbitrary text into
-    // that header, and the reason is shown even to users who may not read messages.
+    // that header, and the reason is shown even to users without permission to read messages.
     let is_known = |reason: &&str| ["ack_timeout", "nack", "reject", "member_left"].contains(reason);
     job.reason = Some(
         header("dead-reason")
@@ -123,15 +123,15 @@ impl Replica {
         Ok(Some(list))
     }
 
-    /// Sets the `cause` of retrying and dead jobs from the notes that hold their full errors. The group's state is not
-    /// enough, because it stores a shortened error without the error's kind.
+    /// Sets the `cause` of retrying and dead jobs. Reads each job's full error from its *note*, a separate record in
+    /// the log. The group's state stores only a shortened error, without the error's kind.
     pub(super) async fn add_causes(&self, queue: &str, jobs: &mut [ListedJob]) -> Result<(), FetchError> {
         for jobs in jobs.chunks_mut(ERRORS_PER_READ) {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
-                // Use the error of the job found at this offset only if that job has the listed job's id. A dead letter
-                // may come from a deleted topic of the same name, and its offset then belongs to a different job.
+                // Use the error only if the job at this offset has the listed job's id. A dead letter can come from a
+                // deleted topic of the same name. In the current topic, its offset then belongs to a different job.
                 view.errors
                     .last()?
                     .filter(|_| job.id.as_ref() == Some(&view.details.id))

@@ -1,8 +1,8 @@
 //! Predicts whether a consumer has records to deliver, and waits until it might have some.
 //!
-//! Pulls and NATS consumers commit a request only if this node's state predicts that the request will have an effect, so
-//! waiting writes nothing to the log. The prediction is [`wiber_state::State::plan_deliveries`], the same plan that `apply` would make,
-//! so no rule is duplicated here.
+//! Pulls and NATS consumers commit a request only if this node's state predicts that the request will have an effect.
+//! So a waiting consumer writes nothing to the log. The prediction calls [`wiber_state::State::plan_deliveries`], just
+//! as `apply` does, so the delivery rules are not duplicated here.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use wiber_state::{ChoiceLimits, Consumer, DeliveryPlan, Key, State};
 
 use crate::replica::Replica;
 
-/// What a request for records would get, according to this node's state.
+/// The predicted result of a request for records, based on this node's state.
 #[derive(Default)]
 pub(crate) struct DeliveryForecast {
     pub plan: DeliveryPlan,
@@ -51,8 +51,8 @@ impl DeliveryForecast {
         !self.plan.offsets.is_empty() || self.plan.has_other_effects()
     }
 
-    /// Waits until the consumer may have work, for at most `longest`. `changed` must have been subscribed to the topic
-    /// before the plan was made, so that no change is missed.
+    /// Waits until the consumer might have work, for at most `longest`. Subscribe `changed` to the topic before
+    /// computing the forecast, or a change in between is missed.
     pub(crate) async fn wait(
         &self,
         replica: &Replica,
@@ -61,8 +61,8 @@ impl DeliveryForecast {
         longest: Duration,
     ) {
         // If the consumer is idle and has filters, wake only for matching keys and for the consumer's own requests,
-        // instead of for every change of the topic. Keep the original `changed` if it has already fired, so that this
-        // change is not missed.
+        // instead of for every change of the topic. But if `changed` has already fired, keep using it, because the
+        // narrower subscription would miss that change.
         let narrow = (self.idle.as_ref()).map(|definition| replica.watch_subjects(key, &definition.filters));
         if let Some(narrow) = &narrow
             && matches!(changed.has_changed(), Ok(false))

@@ -1,12 +1,12 @@
 //! Extends the deadlines of a member's jobs on behalf of its worker.
 //!
-//! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node extends
-//! them for as long as the worker's connection is open.
+//! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node
+//! extends them for as long as the worker's connection is open.
 //!
 //! But the connection of a frozen process also stays open. So the node checks whether each job reaches its worker in
-//! time (`contact.rs`). If not, the job returns to the group as soon as the group has another worker, and no attempt is
-//! counted. The member then gets no further jobs until its worker runs again. If the member has no job left, its
-//! membership ends, and the worker joins again.
+//! time (`contact.rs`). A job that does not arrive in time returns to the group as soon as the group has another
+//! worker, and no attempt is counted. The member then receives no further jobs until its worker runs again. If the
+//! member has no job left, its membership ends, and the worker joins again.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +41,7 @@ pub(super) struct DeadlineExtender {
     pub longest: Duration,
 }
 
-/// What the task that extends deadlines remembers from one check to the next.
+/// The data that `DeadlineExtender` keeps from one check to the next.
 #[derive(Default)]
 struct LastCheck {
     /// For each delivery number: `(when the delivery was first seen, when its deadline was last extended)`.
@@ -93,8 +93,8 @@ impl DeadlineExtender {
             JobReader::new(&self.replica, &self.key, group.id),
             std::mem::take(&mut seen.jobs),
         );
-        // Also extend at once if one of the member's jobs has timed out. After a timeout, the group gives the member no
-        // new jobs until the member answers. An extension counts as such an answer, so deliveries resume.
+        // Also extend at once if one of the member's jobs has timed out. After a timeout, the group stops delivering to
+        // the member until the member answers. An extension counts as an answer, so it restarts the deliveries.
         let is_urgent = is_retimed || member.is_silent();
         let mut actions = Vec::new();
         for grant in group.held_deliveries(member, 0) {
@@ -149,15 +149,16 @@ impl DeadlineExtender {
                 .map(|grant| reader.answer_action(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // A drained member (one whose deliveries were stopped) can get jobs again only from log format 5 on, and only
-        // if its client did not ask for the stop.
+        // Deliveries to a drained member can be resumed only from log format 5 on. Never resume them if the client
+        // itself asked to stop them.
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_sent_command_since(*since))
         {
-            // The worker responds again, so rejoin the group with a `Join`. The request can be lost. `seen.drained`
-            // therefore stays set, which repeats the request until the state shows that the member has rejoined.
+            // The worker responds again, so resume its deliveries with a `Join`. That request can be lost. So keep
+            // `seen.drained` set: each check then repeats the `Join`, until the state shows that the member has
+            // rejoined.
             Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
                 seen.drained = Some((since, joiner.clone()));
                 vec![WorkAction::Join(joiner)]

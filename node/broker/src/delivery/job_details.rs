@@ -114,8 +114,8 @@ impl Replica {
             self.fill_summary_fields(&mut view, data.as_ref());
             let result = match view.result {
                 StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => record_at(&notes, offset),
-                // Check that the result's key is the job's id. The topic of results may have restarted at offset 1
-                // since the job ended, so the offset could now hold another job's result.
+                // Check that the result's key is the job's id. If the results topic has restarted at offset 1 since the
+                // job ended, the offset can now hold another job's result.
                 StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {
                     view.details.id.is_empty() || found.extras().key.as_ref() == Some(&view.details.id)
                 }),
@@ -215,8 +215,8 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns whether to list a header among the producer's own headers. Two kinds are left out: headers that the job's
-/// details show as separate fields, and a result TTL with the default value.
+/// Returns whether a header is listed as one of the producer's own headers. False for headers that the job's details
+/// show as separate fields, and for a result TTL that has the default value.
 fn is_producer_header((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
@@ -247,7 +247,8 @@ impl LoadedJob {
         .chain([("id", record.id.as_bytes())])
     }
 
-    /// Returns the kind of error under which the group's listing counts this job, if it is retrying or dead.
+    /// Returns the job's kind of error, which the listing uses to group and count failed jobs. Returns `None` unless
+    /// the job is retrying or dead.
     pub(super) fn kind_of_error(&self) -> Option<String> {
         let (record, mut listed) = (&self.view.details, ListedJob::default());
         listed.state = record
@@ -258,9 +259,9 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // Infer the failure reason if it is missing. The reason normally comes from the dead letter, but the letter
-            // is not read if the job's full error is stored in a record of its own (a note). Only a worker's answer
-            // stores such a note, so the reason must be `nack` or `reject`.
+            // Infer the failure reason if it is missing. The reason normally comes from the dead letter. But this job's
+            // full error is stored in a separate record (a note), so the dead letter was not read. A note is stored
+            // only when a worker answers, so the reason must be `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {
@@ -277,8 +278,8 @@ impl LoadedJob {
         match (&self.result, self.view.result) {
             _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
-            // If the job has no end time, all that is known about it comes from its group's state. That state does not
-            // track results, so the result was never recorded.
+            // A job without an end time is known only from its group's state. That state does not track results, so
+            // report that the result was not recorded.
             (None, StoredResult::None) if self.view.details.ended_ms.is_none() => {
                 Some(RESULT_UNRECORDED_TEXT)
             }

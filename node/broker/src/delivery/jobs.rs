@@ -79,8 +79,8 @@ impl JobReader {
             .filter(|group| group.id == self.consumer)
     }
 
-    /// Reads about `max_bytes` of records from the front of `grants`, and removes those grants from the list. Gives a
-    /// job back to the group if its record is deleted, and defers it if the record is unreadable. Returns
+    /// Reads about `max_bytes` of records from the front of `grants`, and removes those grants from the list. If a
+    /// record is deleted, its job is returned to the group. If a record is unreadable, its job is deferred. Returns
     /// `(jobs, last read error)`.
     pub(super) async fn read(
         &self,
@@ -100,9 +100,9 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // If the job has ended since it was delivered, the group no longer knows whether it has steps. Assume
-                // that it has steps. This is harmless: the worker asks for the steps, and is refused because the job
-                // has ended.
+                // If the job has ended since it was delivered, the state no longer records whether it has steps, so
+                // assume that it has. A wrong guess is harmless: the worker asks for the steps, and the request is
+                // refused because the job has ended.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)
@@ -160,8 +160,8 @@ impl JobReader {
 }
 
 impl Replica {
-    /// Returns whether [`Self::defer_unreadable`] can delay a job, so that later jobs go first. Before log format 4, the job is
-    /// instead due again at once.
+    /// Returns whether [`Self::defer_unreadable`] can delay a job, so that later jobs are delivered first. Before log
+    /// format 4 it cannot, and the job is redelivered at once.
     pub(crate) fn can_defer_unreadable(&self) -> bool {
         self.log_format.current() >= 4
     }

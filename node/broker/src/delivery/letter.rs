@@ -28,7 +28,7 @@ const HEADERS: [&str; 7] = [
     "dead-error",
 ];
 
-/// Creates the dead letter of `original`. Once it is stored, the consumer is done with the original.
+/// Creates the dead letter of `original`. Once the dead letter is stored, the consumer no longer delivers the original.
 pub(super) fn dead_letter(
     stamper: &Stamper,
     key: &Key,
@@ -54,8 +54,8 @@ pub(super) fn with_origin(
         Some(key.topic.to_string()),
         Some(key.listed_name()),
         Some(due_letter.offset.to_string()),
-        // Report at least 1 attempt. `attempts` can be 0 although a worker has rejected the record, because an attempt
-        // may go uncounted on a full disk.
+        // Report at least 1 attempt. On a full disk, a delivery is not always counted, so `attempts` can be 0 although
+        // a worker has rejected the record.
         Some(due_letter.attempts.max(1).to_string()),
         Some(Failure::dead_reason_header(due_letter.failure).to_owned()),
         Some(original.id.clone()),
@@ -90,8 +90,8 @@ pub(super) fn with_origin(
     }
 }
 
-/// Returns the job's priority and attempt limit, for its dead letter to keep. A queue needs them to redrive the job
-/// after the original is deleted.
+/// Returns the job's priority and attempt limit, so that they can be stored in its dead letter. A queue needs them to
+/// redrive the job after the original is deleted.
 fn job_settings_to_keep(key: &Key, original: &Record) -> Option<Terms> {
     let terms = original.extras().terms()?;
     (key.is_queue() && DeliveryTerms::from_record(original) != DeliveryTerms::NONE).then(|| Terms {
@@ -176,8 +176,8 @@ pub(super) fn original_offset(letter: &Record, key: &Key) -> Option<u64> {
     header(letter, OFFSET_HEADER).filter(|_| is_own)?.parse().ok()
 }
 
-/// Rebuilds the original record from a dead letter of this consumer. For a letter from before log format 4, the result
-/// has the letter's times and node instead of the original's.
+/// Rebuilds the original record from a dead letter of this consumer. Before log format 4, a dead letter did not store
+/// the original's times and node, so the result has those of the dead letter.
 pub(crate) fn restore_original(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
     let Some(offset) = original_offset(&letter.record, key) else {
         return Ok(None);

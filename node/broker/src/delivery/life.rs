@@ -10,7 +10,7 @@ use wiber_state::Key;
 
 use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
-/// Maximum number of consumers whose histories are searched before the state's lock is released.
+/// The search releases the state's lock each time it has covered this many consumers.
 const CONSUMERS_PER_LOCK: usize = 64;
 
 impl Replica {

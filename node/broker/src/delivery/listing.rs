@@ -11,7 +11,7 @@ use wiber_state::{Consumer, Key, Selector, State, Topic};
 
 use crate::{platform::pauses::yield_if_slice_used, read::fetch::FetchError, replica::Replica};
 
-/// Maximum number of consumers or jobs to visit before the state's lock is released.
+/// A listing releases the state's lock each time it has visited this many consumers or jobs.
 const ITEMS_PER_LOCK: usize = 512;
 
 impl Replica {
@@ -119,7 +119,7 @@ impl Replica {
         Ok(Some(list))
     }
 
-    /// If a worker has deferred the whole group, returns the cluster time at which deliveries resume.
+    /// If a worker has deferred the whole group, returns when deliveries resume, in milliseconds of cluster time.
     pub(crate) fn deferred_until_ms(&self, state: &State, key: &Key) -> Option<i64> {
         let now_ms = self.deliveries.clock_ms(state.clock_ms);
         let left_ms = state

@@ -73,9 +73,9 @@ impl Replica {
         Ok(loaded)
     }
 
-    /// Reads a prefix of `offsets`: at least one record, and up to about `max_bytes`. Returns one item for each offset
-    /// that was read, with `None` for a deleted record. If a redriven record is deleted, it is rebuilt from its dead
-    /// letter.
+    /// Reads the first records of `offsets`: at least one record, and up to about `max_bytes`. Returns one item for
+    /// each offset that was read, with `None` for a deleted record. A deleted record that is being redriven is rebuilt
+    /// from its dead letter instead.
     pub(crate) async fn load(
         &self,
         key: &Key,

@@ -1,8 +1,8 @@
 //! A member of a consumer group on this node.
 //!
-//! The replicated state gives each delivery a rising number. The node sends a member's deliveries in that order, and
-//! remembers the last number that it has sent. When the member leaves, the node commits that number, so deliveries that
-//! were never sent do not count as attempts.
+//! The replicated state numbers the deliveries in ascending order. The node sends a member's deliveries in that order,
+//! and remembers the last number that it has sent. When the member leaves, the node commits that number, so that later,
+//! unsent deliveries do not count as attempts.
 
 use std::{
     collections::BTreeSet,
@@ -23,9 +23,9 @@ use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
 
-/// The pause before a record is sent for its last attempt. A member may leave as soon as its previous acknowledgement
-/// is confirmed, and the pause gives it time to do so. A record sent to a leaving member would use up its last attempt,
-/// and become a dead letter without being processed.
+/// The pause before a record is sent for its last attempt. Some members leave as soon as their previous acknowledgement
+/// is confirmed, and the pause lets them leave first. Otherwise the record would use up its last attempt on a leaving
+/// member, and become a dead letter without being processed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
 /// How long a member pauses after an unreadable record. Before log format 4, the record is redelivered at once, so the
 /// member would otherwise retry in a tight loop.
@@ -49,12 +49,11 @@ pub struct Membership {
     pub(crate) token: u64,
     local: Arc<LocalMember>,
     contact: Arc<WorkerContact>,
-    /// Whether the replicated state may contain this member. If so, dropping the membership must commit a `Leave`.
+    /// Whether this member might exist in the replicated state. If so, dropping the membership must commit a `Leave`.
     pub(crate) may_be_known: bool,
-    /// The numbers of the deliveries that the client has nacked, until this node has applied those nacks.
+    /// The delivery numbers of the client's nacks that this node has not applied yet.
     nacked: BTreeSet<u64>,
-    /// After the client has stopped its deliveries: the number of the last delivery that it keeps. `u64::MAX` before
-    /// that.
+    /// The number of the last delivery that the client keeps after it has called `stop`. `u64::MAX` until then.
     taken: u64,
     /// The task that keeps extending the deadlines of the member's records, if the client has asked for that.
     holding: Option<AbortOnDropHandle<()>>,
@@ -135,7 +134,7 @@ impl Membership {
         }
     }
 
-    /// Notes that the worker has received all jobs that were sent so far. Returns whether this node extends their
+    /// Records that the worker has received all jobs that were sent so far. Returns whether this node extends their
     /// deadlines on the worker's behalf.
     pub fn record_taken(&self) -> bool {
         self.contact.record_taken(Instant::now());
@@ -150,9 +149,9 @@ impl Membership {
             .post(&self.key, WorkAction::Drain { token: self.token });
     }
 
-    /// Stops further deliveries, and gives back the records that were delivered after the receipt `after`. If `after`
-    /// is `None`, gives back all records. These attempts do not count. Returns `false` if the receipt belongs to
-    /// another group.
+    /// Stops further deliveries, and returns to the group the records that were delivered after the receipt `after`. If
+    /// `after` is `None`, all records are returned to the group. Their deliveries do not count as attempts. The result
+    /// is `false` if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         let receipts = self.replica.receipts(&self.key.topic, &self.key.name);
         let Some(taken) = after.map_or(Some(0), |text| Some(receipts.parse(text)?.delivery)) else {
@@ -162,9 +161,9 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.build_answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Queue the `Drain`, which stops further deliveries, after the actions that give the records back. The order
-        // matters before log format 4: each record that is given back lets the member receive one more, which would
-        // undo a `Drain` queued earlier.
+        // Queue the `Drain`, which stops further deliveries, after the actions that return the records to the group.
+        // Before log format 4, each returned record allows one more delivery to the member. So a `Drain` that was
+        // queued first would be undone.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members
@@ -195,8 +194,8 @@ impl Membership {
         self.local.sent.load(Relaxed).min(self.taken)
     }
 
-    /// Builds an answer with `verdict` for each delivery that the member holds and that `is_meant` selects by its
-    /// number.
+    /// Builds an answer with `verdict` for some of the member's held deliveries. `is_meant` is called with each
+    /// delivery's number, and returns whether to include that delivery.
     fn build_answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key);
@@ -218,8 +217,8 @@ impl Membership {
         let Some(group) = state.consumers.get(&self.key) else {
             return false;
         };
-        // Ignore the nack if the record's current delivery has not been sent yet. The client must then mean an earlier
-        // delivery, which has timed out.
+        // Ignore the nack if the record's current delivery has not been sent yet. The nack must then refer to an
+        // earlier delivery that has timed out.
         let delivery = group
             .delivery_held_by(self.token, offset)
             .filter(|delivery| *delivery <= self.local.sent.load(Relaxed));
@@ -300,11 +299,11 @@ impl DeliveryFeed {
         }
     }
 
-    /// Reads the next records, up to about `max_bytes`. The result may be empty.
+    /// Reads the next records, up to about `max_bytes`. The result can be empty.
     ///
     /// Any error except [`FetchError::Incomplete`] ends the membership, and counts as a fault of this node rather than
-    /// of a job. An unreadable record causes an error only if the member can move to another node. That requires that
-    /// the cluster has other nodes, and that the member is running no job.
+    /// of a job. An unreadable record causes an error only if the member can move to another node: the cluster must
+    /// have other nodes, and the member must not be running a job.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self
             .with_unread_deliveries(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
@@ -346,8 +345,8 @@ impl DeliveryFeed {
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
     }
 
-    /// Gives `grants` back to the group as unsent. The group delivered them before the member's request to stop was
-    /// committed.
+    /// Returns `grants` to the group as unsent. Use it for deliveries that the group made after the client asked to
+    /// stop, but before that request was committed.
     fn give_back(&mut self, grants: &[DeliveryGrant]) {
         let JobReader { replica, key, .. } = &self.reader;
         let unsent = grants

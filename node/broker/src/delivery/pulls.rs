@@ -25,11 +25,12 @@ const MAX_WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
 const MAX_UNCOMMITTED_OFFSETS: u64 = 512;
-/// Maximum size of the records that one pull returns. Further records are given back to the group. The state can grant
-/// more than this, because it only estimates the sizes of records without a key.
+/// Maximum total size of the records that one pull returns. The state can grant more than this, because it only
+/// estimates the sizes of records without a key. The excess records are returned to the group.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
-/// One semaphore per group, which lets `MAX_WATCHING_PULLS` waiting pulls watch the state at a time.
+/// One semaphore per group. It limits the number of pulls that watch the state at the same time to
+/// `MAX_WATCHING_PULLS`.
 #[derive(Default)]
 pub(crate) struct WatchPermits(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
 
@@ -53,7 +54,8 @@ pub struct PulledJobs {
     replica: Arc<Replica>,
     pub(crate) key: Key,
     pub(crate) token: u64,
-    /// Whether the pull may hold records in the replicated state. If so, dropping this value must give them back.
+    /// Whether the replicated state might have granted records to this pull. If so, dropping this value must return
+    /// them to the group.
     pub(crate) may_hold: bool,
     jobs: Vec<Job>,
 }
@@ -136,8 +138,8 @@ impl Drop for PulledJobs {
 }
 
 impl Replica {
-    /// Returns what a pull must wait for. Returns `None` if the pull should be committed now, because it would deliver
-    /// records or advance the search.
+    /// Returns a forecast to wait on if committing the pull now would have no effect. Returns `None` if the pull should
+    /// be committed now, because it would deliver records or advance the search.
     pub(crate) fn pull_obstacle(
         &self,
         key: &Key,

@@ -1,6 +1,6 @@
-//! Formats and parses receipts. A receipt's text consists of four hexadecimal numbers. The first is a hash of the
-//! cluster id, the topic and the group name. So a receipt is rejected if it belongs to another group, or dates from
-//! before the cluster was restored.
+//! Formats and parses receipts. A receipt's text consists of four hexadecimal numbers. The first number is a hash of
+//! the cluster id, the topic and the group name. The hash lets the parser reject a receipt of another group, or a
+//! receipt issued before the cluster was restored.
 
 use std::fmt;
 

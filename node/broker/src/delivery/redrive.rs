@@ -93,7 +93,8 @@ impl Replica {
         Ok(found.collect())
     }
 
-    /// Returns up to `LETTERS_PER_STEP` dead letters that are deleted, but still block (park) the delivery of their keys.
+    /// Returns up to `LETTERS_PER_STEP` parked jobs whose dead letters have been deleted. A parked job is a dead job
+    /// that still blocks the delivery of other jobs with its key.
     pub(crate) fn parked_without_letter(&self, key: &Key) -> Vec<Letter> {
         let state = self.state.read();
         let dead = state.topics.get(&key.dead_topic());

@@ -2,8 +2,9 @@
 //! id as its key. A result in that form is called *released*.
 //!
 //! If an older library has published the job, its result is really stored in that topic. Jobs from `ENQUEUE` store
-//! nothing there, because every job would add a key to the topic. Instead, a client that reads or subscribes to such a
-//! job's id gets a synthetic record, built from the note that has the job's result.
+//! nothing there, because every job would add a key to the topic. Their results are stored in separate records, called
+//! notes. When a client reads or subscribes to the id of one of these jobs, the node builds a synthetic record from the
+//! note.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -73,8 +74,8 @@ fn job_lacking_result_record(state: &State, queue: &str, id: &str) -> Option<Job
 }
 
 impl Replica {
-    /// If `topic` is `results.<queue>`, logs a warning that a client reading the whole topic misses results. An older client
-    /// library cannot report this itself.
+    /// If `topic` is `results.<queue>`, logs a warning: a client that reads the whole topic does not see all results.
+    /// The node logs it because an older client library cannot report the problem.
     pub(crate) fn warn_of_missed_results(&self, topic: &str) {
         let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
             return;
@@ -91,7 +92,7 @@ impl Replica {
     }
 
     /// Answers a read of the key `id` in the topic `results.<queue>` when that topic has no record of the job's result.
-    /// Builds a synthetic record from the job, and gives it the topic's next offset.
+    /// Builds a synthetic record from the job. The record's offset is the topic's next offset.
     pub(crate) async fn result_as_record(
         &self,
         topic: &str,
@@ -147,8 +148,8 @@ pub(crate) struct ResultFeed {
     id: String,
     listener: Listener,
     signal: Option<WakeupHash>,
-    /// The serial of a job whose result this feed must skip. Either the feed has already sent that result, or the
-    /// result existed before a subscription that wants only new records.
+    /// The serial of a job whose result this feed must skip. That is the case if the feed has already sent the result,
+    /// or if the subscription wants only new records and the result existed before it began.
     passed: Option<u64>,
 }
 
@@ -170,8 +171,8 @@ impl ResultFeed {
         Some(feed)
     }
 
-    /// Returns the serial of the newest job with this id, if that job is done. Also arms [`Self::changed`] for the next
-    /// change.
+    /// Returns the serial of the newest job with this id, if that job is done. Also registers wakeups, so that
+    /// [`Self::changed`] returns when the job ends or its id is enqueued again.
     fn check_done_serial(&mut self) -> Option<u64> {
         let state = self.replica.state.read();
         let job = newest_job_with_id(&state, &self.queue, &self.id).map(|view| view.details);

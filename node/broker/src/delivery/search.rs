@@ -17,8 +17,8 @@ use crate::{
     replica::Replica,
 };
 
-/// A search request starts no further step once it has run for this long. This keeps the later commands on the same
-/// connection from waiting long.
+/// After a search request has run for this long, it starts no further step. Otherwise a long search would delay the
+/// later commands on the same connection.
 const REQUEST_TIME_BUDGET: Duration = Duration::from_millis(400);
 /// One step reads at most `STEP_JOBS` jobs, and stops early once it reaches `STEP_BYTES`.
 const STEP_JOBS: usize = 512;
@@ -101,8 +101,8 @@ impl Replica {
         Ok((loaded.into_iter().zip(positions).collect(), next))
     }
 
-    /// Finds one job. Also finds a job that was enqueued before its queue began to keep a card (a state entry) for each
-    /// job.
+    /// Finds one job. The state normally has an entry (a *card*) for each job. This function also finds older jobs,
+    /// enqueued before their queue kept cards.
     pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
         let find =
             |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
@@ -122,8 +122,8 @@ impl Replica {
         }))
     }
 
-    /// Looks up the serial of the job `id`. Searches only the older jobs: those enqueued before the queue began to keep
-    /// a card (a state entry) for each job. The ids of those jobs are read from the log, and cached in `older_ids`.
+    /// Looks up the serial of the job `id` among the older jobs. These jobs were enqueued before the queue kept a state
+    /// entry (a *card*) for each job. So their ids are read from the log, and cached in `older_ids`.
     async fn find_older_job_serial(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

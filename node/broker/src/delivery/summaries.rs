@@ -1,9 +1,9 @@
-//! Describes the groups and the NATS consumers for listings, metrics and the dashboard.
+//! Describes the groups and the NATS consumers for listings, metrics and the dashboard. Each consumer is described by a
+//! `GroupLine`, its *line*.
 //!
-//! Computing the lag of a consumer with a filter needs a search, and there may be 100,000 consumers. So a task on every
+//! Computing the lag of a consumer with a filter needs a search, and there can be 100,000 consumers. So a task on every
 //! node keeps a cached *summary* of the consumers. The status and the listings read that summary. Groups without a
-//! filter are *quick* to describe, so listings read them directly from the state. A consumer's *line* is its
-//! `GroupLine`.
+//! filter need no search, so listings read them directly from the state.
 
 use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
 
@@ -26,8 +26,9 @@ use crate::{
 
 /// The shortest pause between two refreshes of the cached consumer statistics.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause between two refreshes of the cached consumer statistics. The pause grows with the time that a
-/// refresh took, so without this limit a process that was suspended during a refresh would pause for very long.
+/// The longest pause between two refreshes of the cached consumer statistics. The pause is a multiple of the last
+/// refresh's duration. If the process was suspended during that refresh, the pause would be very long without this
+/// limit.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The pause between two refreshes of the cached consumer statistics, as a multiple of the time that the last refresh
 /// took. The pause is clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
@@ -36,7 +37,7 @@ const PAUSE_FACTOR: u32 = 50;
 const MAX_IN_STATUS: usize = 2_000;
 /// Maximum number of consumers that are visited under one lock of the state.
 const CONSUMERS_PER_LOCK: usize = 512;
-/// Maximum number of filtered groups whose lag a listing counts afresh. Further groups show the lag from the last
+/// A listing recounts the lag of at most this many groups with filters. Further groups show the lag from the last
 /// summary.
 const MAX_RECOUNTS_PER_LISTING: usize = 16;
 /// Maximum number of cancelled jobs that a group's report lists. The report lists them because they would otherwise
@@ -128,8 +129,8 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Cons
     Some(ConsumerStats { key, line, backlog })
 }
 
-/// Prepares the consumer's `Backlog` for counting. Its `count` is 0, and its `first` is the offset at which the caller
-/// must start to count. `known` is the backlog from the previous summary.
+/// Returns the consumer's `Backlog` with a `count` of 0. The caller must count the records, starting at the offset
+/// `first`. `known` is the backlog from the previous summary.
 fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
@@ -152,8 +153,8 @@ fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backl
 type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
-    /// Visits up to `CONSUMERS_PER_LOCK` consumers, and stops at the first topic for which `continues` is false. Returns
-    /// `(wanted consumers, start of the next step)`.
+    /// Visits up to `CONSUMERS_PER_LOCK` consumers. Stops early when `continues` returns false for a consumer's topic.
+    /// Returns `(consumers that pass is_wanted, start of the next step)`.
     fn visit_next_consumers(
         &self,
         from: Bound<&Key>,

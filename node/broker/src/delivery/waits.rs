@@ -1,9 +1,9 @@
 //! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and costs no commit. It sleeps until
 //! an applied log entry wakes it.
 //!
-//! This node may lag behind the leader, so its view of a job may be outdated: the job may have been stored or retried
-//! since, or its id reused. So before it answers, the node *confirms* that it has caught up with the leader. The
-//! exception is a done job whose serial is known: that result is final, so the node answers at once.
+//! If this node lags behind the leader, its view of a job can be outdated. For example, the job could have been
+//! enqueued or retried since, or its id reused. So before it answers, the node *confirms* that it has caught up with
+//! the leader. The exception is a done job whose serial is known: that result is final, so the node answers at once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,8 +28,8 @@ use crate::{
     replica::Replica,
 };
 
-/// If clients are waiting for jobs and this node applies no log entry for this long, it checks that it can still reach
-/// the leader.
+/// While clients wait for jobs, this node checks that it can still reach the leader whenever it has applied no log
+/// entry for this long.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long this node tries to confirm that it has caught up with the leader, before the waits fail. This is long
 /// enough for an election.
@@ -54,12 +54,12 @@ pub(crate) struct JobWait {
     job: JobRef,
     /// Whether to keep waiting if the job has not been enqueued yet.
     is_ahead: bool,
-    /// If set, the jobs of other users count as unknown.
+    /// If set, only this user's jobs are visible. A job of another user is reported as unknown.
     owner: Option<String>,
     /// Whether this node has confirmed, after the wait began, that it has caught up with the leader.
     is_confirmed: bool,
-    /// The id that the queue's group had when this wait found the job unfinished. A different id later means that the
-    /// queue was deleted.
+    /// The id of the queue's group, saved when this wait found the job unfinished. If the group later has a different
+    /// id, the queue was deleted in between.
     group: Option<u64>,
     /// The id of the queue's group when `confirm_waits` searched for the job. If the id changes, the search must be
     /// repeated.
@@ -165,7 +165,7 @@ impl WaitSet {
         }
     }
 
-    /// Waits until [`Self::take_ended`] may have a result.
+    /// Waits until it is worth calling [`Self::take_ended`] again. That call can still find that no wait has ended.
     pub(crate) async fn changed(&self) {
         self.listener.woken().await;
     }

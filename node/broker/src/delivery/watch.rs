@@ -1,12 +1,12 @@
-//! Removes the group members that have no working connection, so that their records go to other members.
+//! Removes the group members that have no working connection, so that their records are delivered to other members.
 //!
-//! - The leader removes the members of a node that is lost or does not keep up.
+//! - The leader removes the members of a node that is lost or lags too far.
 //! - On a full disk, only the workers of queues can acknowledge records, and only while the disk reserve has room. Any
-//!   other member or pull would time out through no fault of its own. So the leader removes it just before its
-//!   deadline, and does not count its attempts. Before log format 4, the leader instead removes a member after its
+//!   other member or pull would time out and waste its records' attempts. So the leader removes it just before its
+//!   deadline, and does not count the attempts. Before log format 4, the leader instead removes a member after its
 //!   first timeout, so that the member uses up no further attempts.
 //! - Each node removes the members that are left over from before its restart.
-//! - A node that cannot keep up ends its memberships, so that the clients join at another node.
+//! - A node that lags too far ends its memberships, so that the clients join at another node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,11 +23,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a node that serves group members checks that it keeps up with the leader.
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// On a full disk, the leader removes a member or pull that holds records this long before their deadline. Those
-/// deliveries then do not count as attempts.
+/// On a full disk, the leader removes a member or pull this many milliseconds before the deadline of its records. The
+/// deliveries of those records then do not count as attempts.
 const EARLY_REMOVAL_MS: u64 = 250;
 
-/// Returns how long a node may be silent or lagging before the leader removes the group members connected to that node.
+/// Returns the timeout for a silent or lagging node. After this time, the leader removes the group members that are
+/// connected to that node.
 fn lost_node_timeout(replica: &Replica) -> Duration {
     replica.timings.election_timeout_max * 4
 }
@@ -36,7 +37,7 @@ fn lost_node_timeout(replica: &Replica) -> Duration {
 #[derive(Clone, Copy)]
 struct WatchedNode {
     since: Instant,
-    /// `(commit index that the node has yet to reach, time since which the node has lagged behind that index)`.
+    /// `(commit index that the node has not reached yet, when it began to lag behind that index)`.
     lag: (Option<u64>, Instant),
 }
 
@@ -116,8 +117,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut WatchedNodes) -> Vec
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
     // Declare other nodes lost only if a majority has recently confirmed this leader. To a frozen or isolated leader,
-    // all other nodes look lost. Such a leader would append entries that remove those nodes' group members, and the
-    // next leader could inherit and commit these entries.
+    // all other nodes look lost. It would append entries that remove those nodes' group members, and the next leader
+    // could inherit and commit these entries.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
@@ -173,8 +174,8 @@ fn is_lost(
 /// Disconnects this node's group members if the node has not kept up with the leader for a while. Runs forever.
 pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
-    // An election can take half of `patience`. Wait longer than that, so that an ordinary election does not disconnect
-    // this node's group members.
+    // An election can take half of `lost_node_timeout`. Wait longer than that, so that an ordinary election does not
+    // disconnect this node's group members.
     let longest = lost_node_timeout(&replica) * 3 / 4;
     loop {
         replica.await_period(LAG_CHECK_INTERVAL).await;

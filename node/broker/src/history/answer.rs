@@ -45,9 +45,10 @@ impl Histories {
     }
 
     /// Returns a sample of the log indexes up to `last`. If the hashes of two logs cannot be compared, the nodes
-    /// compare the entries at these indexes instead. The sample includes the first entries of the last term. A node
-    /// keeps the marks (fingerprints) of each term's first entries, so these can be compared even after they are
-    /// deleted.
+    /// compare the entries at these indexes instead.
+    ///
+    /// The sample includes the first entries of the last term. Those entries can be compared even after they are
+    /// deleted, because every node keeps their marks (fingerprints).
     pub(crate) fn comparable_indexes(&self, last: u64) -> Vec<u64> {
         let mut at = sample_indexes(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

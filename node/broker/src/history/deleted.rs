@@ -1,12 +1,12 @@
 //! Remembers marks (term, checksum and running hash) of log entries that retention has deleted.
 //!
-//! The problem: two nodes compare their logs at entries that both have. If one node was away for long, the other may
-//! have deleted all shared entries. A snapshot would then overwrite the first node's log unchecked, even if that log
-//! has conflicting committed entries.
+//! The problem: two nodes can compare their logs only at entries that both have. If node A was down for long, node B
+//! might have deleted all shared entries. B's snapshot would then overwrite A's log unchecked, even if A has
+//! conflicting committed entries.
 //!
-//! The method: each leader writes a single history, so two histories can only separate at the start of a term. Before
-//! retention deletes entries, each node saves the marks of the first entries of every term in the deleted range. These
-//! marks are hashes over the whole log up to the entry, so they also cover earlier terms.
+//! The method: within a term, one leader writes all entries, so two logs can only diverge at the start of a term.
+//! Before retention deletes entries, each node saves the marks of the first entries of every term in the deleted range.
+//! A mark includes a hash over the whole log up to its entry, so it also covers earlier terms.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -36,8 +36,8 @@ pub(crate) struct DeletedEntries {
 }
 
 impl DeletedEntries {
-    /// Reads the marks for `log` from the file `path`. Starts without marks if the file is damaged, or if the log has
-    /// deleted further entries since the file was written.
+    /// Reads the marks for `log` from the file `path`. Starts without marks if the file is damaged or outdated. It is
+    /// outdated if the log has deleted entries that the file does not cover.
     pub(crate) fn open(files: Arc<dyn AtomicFiles>, path: PathBuf, log: &Log) -> io::Result<Self> {
         let saved = files.read(&path)?.map(|bytes| Marks::decode(bytes.into()));
         let saved = match saved.transpose() {
@@ -57,13 +57,14 @@ impl DeletedEntries {
         })
     }
 
-    /// Returns what is known about the deleted entry at `index`. If the entry's hash is unknown, the mark's field
-    /// `from` is [`NO_HASH`].
+    /// Returns the mark of the deleted entry at `index`. If the entry's hash is unknown, the mark's field `from` is
+    /// [`NO_HASH`].
     pub(super) fn mark(&self, index: u64) -> Option<Mark> {
         self.marks.lock().get(index)
     }
 
-    /// Returns the log indexes of the newest [`MARKS_PER_TERM`] marks, or fewer. Ignores marks after the index `last`.
+    /// Returns the log indexes of the newest marks at or before the index `last`. Returns at most [`MARKS_PER_TERM`]
+    /// indexes.
     pub(super) fn newest_mark_indexes(&self, last: u64) -> Vec<u64> {
         let marks = self.marks.lock();
         let known = marks.known.iter().rev().map(|mark| mark.index);
@@ -71,8 +72,8 @@ impl DeletedEntries {
         known.take(MARKS_PER_TERM.into()).collect()
     }
 
-    /// Saves the marks of the entries up to `last`, which are about to be deleted. May block. On a full disk, the marks
-    /// are kept in memory only.
+    /// Saves the marks of the entries up to `last`, which are about to be deleted. Blocks on disk I/O. On a full disk,
+    /// the marks are kept in memory only.
     pub(super) fn save_marks(&self, log: &Log, last: u64) -> io::Result<()> {
         let mut marks = self.marks.lock().clone();
         marks.add(log, last)?;
@@ -91,7 +92,7 @@ impl DeletedEntries {
 /// The marks (term, checksum and running hash) of the deleted log entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// The marks, sorted by index. From the first mark on, the list includes the first entry of every Raft term.
+    /// The marks, sorted by index. Every Raft term that begins after the first mark has a mark for its first entry.
     known: Vec<Mark>,
     end_index: u64,
 }
@@ -126,8 +127,8 @@ impl Marks {
         let runs = log.terms(self.end_index, last + 1);
         let ends = runs.iter().skip(1).map(|(start, _)| *start).chain([last + 1]);
         for ((start, term), end) in runs.iter().copied().zip(ends) {
-            // Only the first `MARKS_PER_TERM` entries of a term get a mark, so find where the term began. If an earlier
-            // deletion has removed its first entries, the term's oldest saved mark gives that index.
+            // Only the first `MARKS_PER_TERM` entries of a term are marked, so find the index where the term began. If
+            // the term's first entries are already deleted, use the index of its oldest saved mark.
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {
@@ -197,7 +198,7 @@ impl Marks {
     }
 }
 
-/// Returns the first index that the log may contain.
+/// Returns the index that follows the deleted start of the log, or 0 if nothing is deleted.
 fn first_index(log: &Log) -> u64 {
     log.purged().map_or(0, |(_, purged)| purged + 1)
 }

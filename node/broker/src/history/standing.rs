@@ -1,5 +1,5 @@
-//! Decides whose log the majority supports when this node's committed log differs from another member's. That
-//! determines whether this node may keep working.
+//! Decides whether this node stays in service when its committed log conflicts with another member's log. It stays in
+//! service if a majority supports its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ pub(crate) enum MajorityVerdict {
     Undisputed,
     /// Some voters have a different committed log, but a majority agrees with this node.
     Supported(Conflict),
-    /// So many voters have a different committed log that the remaining voters cannot form a majority.
+    /// The voters that have a different committed log are so many that this node and the remaining voters cannot form a
+    /// majority.
     Outvoted(Conflict),
     /// It is not known yet which of the conflicting logs a majority has.
     Undecided(Conflict),
@@ -124,7 +125,7 @@ mod tests {
             verdict_for(3, &[(2, DIFFERENT_LOG)]),
             MajorityVerdict::Undecided(conflict(&[2]))
         );
-        // The log of the third node ends before the difference, so it fits both histories.
+        // The third node's log ends before the first differing entry, so it supports neither side.
         assert_eq!(
             verdict_for(3, &[(2, DIFFERENT_LOG), (3, COMMON_PREFIX_ONLY)]),
             MajorityVerdict::Undecided(conflict(&[2]))

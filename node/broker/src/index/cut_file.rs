@@ -1,8 +1,8 @@
 //! Stores the snapshot of the state at the point where the log was cut, and a spare copy of that snapshot.
 //!
 //! A damaged snapshot cannot be rebuilt: the state has changed since the cut, and the log before the cut is deleted. A
-//! node therefore keeps a spare copy: in memory, or in a second file if the snapshot is large. A reader gets whichever
-//! copy is intact, and the scrubber repairs the damaged copy.
+//! node therefore keeps a spare copy: in memory, or in a second file if the snapshot is large. If one copy is damaged,
+//! reads use the other copy, and the scrubber repairs the damaged copy.
 
 use std::{
     io,
@@ -61,7 +61,8 @@ pub(crate) fn is_lost_snapshot(error: &io::Error) -> bool {
         .is_some_and(<dyn std::error::Error + Send + Sync>::is::<LostSnapshotError>)
 }
 
-/// Returns the first intact copy in `dir` that covers the log entry `needed`, and its path.
+/// Reads the snapshot in `dir`, and falls back to the spare file if the main file is damaged or ends before the log
+/// entry `needed`. Returns `(checkpoint, bytes, path of the file that was used)`.
 fn read_intact(dir: &Path, disk: &dyn Disk, needed: Option<u64>) -> io::Result<(Checkpoint, Bytes, PathBuf)> {
     let read = |name| {
         let path = dir.join(name);
@@ -81,14 +82,14 @@ fn read_intact(dir: &Path, disk: &dyn Disk, needed: Option<u64>) -> io::Result<(
     })
 }
 
-/// Returns an error text if the log was cut but `dir` has no intact snapshot for the cut. The index can then be opened
-/// only with a snapshot from another node. Blocks.
+/// Returns an error text if the start of the log was deleted and `dir` has no intact snapshot that replaces it. The
+/// index can then be opened only with a snapshot from another node. Blocks.
 pub(crate) fn check_snapshot_lost(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String> {
     let (_, purged) = log.purged()?;
     Some(read_intact(dir, disk, Some(purged)).err()?.to_string())
 }
 
-/// Writes the snapshot of an index that is not open. Blocks.
+/// Replaces the snapshot file in `dir` with `bytes`. The index must not be open. Blocks.
 pub(crate) fn replace_closed_snapshot(dir: &Path, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     disk.create_dir_all(dir)
         .map_err(|e| error_with_path(dir, "cannot create", &e))?;
@@ -128,8 +129,8 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 }
 
 impl Index {
-    /// Reads the snapshot when the node starts. If no copy is intact, the result depends on the log. An uncut log needs
-    /// no snapshot, so the damaged copies are deleted. With a log that was cut, the call fails.
+    /// Reads the snapshot when the node starts. If no copy is intact and the log was cut, fails. If no copy is intact
+    /// but the log was never cut, deletes the damaged copies, because a complete log needs no snapshot.
     pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
         let (purged, spare) = (
             self.log.purged().map(|(_, index)| index),
@@ -146,9 +147,9 @@ impl Index {
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid_data_error)?, bytes.len());
         let mut known = SnapshotInfo::new(checkpoint, bytes);
-        // Decide what happens to the spare file. If the snapshot was read from it, leave it alone: it is the only
-        // intact copy until the scrubber repairs the main file. Otherwise keep it only if the snapshot is too large for
-        // a spare copy in memory and the spare file's checksum matches the snapshot's.
+        // Decide whether to keep the spare file. If the snapshot was read from the spare file, keep it: it is the only
+        // intact copy until the scrubber repairs the main file. Otherwise keep it only if its checksum matches the
+        // snapshot's, and the snapshot is too large for a spare copy in memory.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
                 known.spare = None;
@@ -206,12 +207,14 @@ impl Index {
         Some(self.known_cut.lock().as_ref()?.checkpoint.clone())
     }
 
-    /// Writes an encoded snapshot into the disk space that is reserved for it. [`Self::finish_cut`] must follow.
+    /// Writes an encoded snapshot into the disk space that is reserved for it. The caller must call
+    /// [`Self::finish_cut`] afterwards.
     pub(super) fn write_cut(&self, written: &mut SnapshotOnDisk, bytes: Bytes) -> io::Result<()> {
         let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid_data_error)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
         if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, TemporaryFileMode::Kept) {
-            // Restore the disk space reservation, because the failed write may have left a partial file in it.
+            // Reset the temporary file that reserves the disk space, because the failed write can have left partial
+            // data in it.
             self.reset_reservation(written)?;
             return Err(error);
         }
@@ -222,8 +225,8 @@ impl Index {
         remove(&*self.disk, &self.dir.join(SPARE_FILE_NAME)).map(drop)
     }
 
-    /// Reserves disk space for the next snapshot. Only then writes the spare copy to its file, if the copy is large,
-    /// because the reservation needs the space more urgently.
+    /// Reserves disk space for the next snapshot, and then writes a large spare copy to its file. The reservation comes
+    /// first because it matters more if the disk has no space for both.
     pub(super) fn finish_cut(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)

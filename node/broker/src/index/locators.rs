@@ -1,5 +1,5 @@
-//! A *locator* is a file with the place and the checksum of each record in a run of log entries. With it, a reader of one
-//! topic among many loads only that topic's records, instead of the entries around them.
+//! A *locator* is a file that lists the position and the checksum of each record in a range of log entries. It lets a
+//! reader load only one topic's records, instead of whole entries that mix many topics.
 //!
 //! Locators are a cache: they are not flushed, replicated or backed up, and a read without them is only slower.
 //! `upkeep/locators.rs` writes them, and `read/fetch/page/located.rs` uses them.
@@ -20,8 +20,8 @@ use wiber_folder::atomic_file::error_with_path;
 pub(crate) use self::form::{Locator, LocatorDraft, Row, TopicHash};
 use super::{Damage, Index, not_found};
 
-/// The suffix makes a locator look like a temporary file. A release that does not know locators deletes temporary files
-/// at startup. So after a downgrade, no stale locator remains for records that the older release deletes.
+/// The suffix makes a locator look like a temporary file. So after a downgrade, a release without locators deletes them
+/// at startup. Otherwise they would become stale when that release deletes records.
 const SUFFIX: &str = ".locator.tmp";
 
 /// The headers of the usable locator files, which store the position of each record in the log. Each file covers a
@@ -29,7 +29,8 @@ const SUFFIX: &str = ".locator.tmp";
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
-    /// Set when a reader needed the locator file (the record positions) of a sealed index segment and found none.
+    /// Set when a reader has found no locator for a sealed index segment. The task that writes locators then shortens
+    /// its pause.
     pub is_missed: AtomicBool,
 }
 
@@ -74,8 +75,8 @@ impl Index {
         Ok(files)
     }
 
-    /// Loads the locators that start at or after the entry `next`, belong to this log and do not overlap. Deletes all other
-    /// locators.
+    /// Loads the usable locators, and deletes all others. A locator is usable if it starts at or after the entry
+    /// `next`, belongs to this log, and overlaps no loaded locator.
     pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
         for (first_index, path) in self.locator_files()? {
             match (first_index >= next).then(|| self.read_locator(&path)) {
@@ -128,7 +129,8 @@ impl Index {
             .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
     }
 
-    /// Reads some of a topic's rows from `offset` on. Blocks.
+    /// Reads a topic's rows at or after `offset` from one bucket of the locator. The topic can have further rows in
+    /// other buckets. Blocks.
     pub(crate) fn locate(
         &self,
         locator: &Locator,
@@ -141,8 +143,8 @@ impl Index {
         locator.rows(&*self.disk.open(&self.locator_path(locator))?, topic, offset)
     }
 
-    /// Deletes a locator after a read through it has failed, so that the locator is rebuilt. Does nothing if the locator was
-    /// replaced or deleted during the read.
+    /// Deletes a locator after a read that used it has failed, so that the locator is rebuilt. Does nothing if the
+    /// locator was replaced or deleted during the read.
     pub(crate) fn discard_locator(&self, locator: &Arc<Locator>, damage: &Damage) {
         let mut all = self.locators.by_first_index.lock();
         if all

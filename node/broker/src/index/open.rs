@@ -1,4 +1,4 @@
-//! Opening the index: restores the newest state that the files on disk allow.
+//! Opens the index, and restores the newest possible state from its files.
 
 use std::{
     io,
@@ -26,8 +26,9 @@ pub(crate) struct OpenedIndex {
     pub index: Index,
     /// The newest state in the files that is not ahead of the log. The caller must apply the later log entries to it.
     pub state: State,
-    /// One message, with path and reason, for each segment file that was deleted, oldest first. A file is reported if
-    /// it was damaged or reached beyond the log's end. Applying the log entries again rebuilds the segments.
+    /// One message, with path and reason, for each segment file that was deleted because it was damaged or reached
+    /// beyond the log's end. The oldest file comes first. These segments are rebuilt when the log entries are applied
+    /// again.
     pub dropped: Vec<String>,
 }
 
@@ -111,10 +112,10 @@ pub(crate) fn open(
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
-        // Repeat the last cut (the deletion of the log's start), because the node may have stopped in the middle of it.
-        // A cut normally waits until `cut_entry`, the log entry that ordered it, is on disk. Do not wait if the cut's
-        // snapshot is already on disk. The snapshot may have come from another node, and this node's log may then lack
-        // `cut_entry`.
+        // Repeat the last cut (the deletion of the log's start), in case the node stopped in the middle of it. A cut
+        // normally waits until `cut_entry`, the log entry that ordered it, is on disk. Do not wait if the cut's
+        // snapshot is already on disk. If that snapshot came from another node, this node's log might not contain
+        // `cut_entry` at all.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.push_job_front(IndexFileJob::Cut {
             at,

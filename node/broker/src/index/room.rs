@@ -3,11 +3,11 @@
 //! Retention must write a snapshot before it can free disk space. A temporary file reserves the space for this snapshot
 //! in advance, so that retention works even on a full disk. The message ids in a snapshot take up to 40 MB.
 //!
-//! The reservation is larger than the current state needs. The state can still grow on a full disk, because the log
-//! accepts records into its own reserved space.
+//! The reservation is larger than the current state needs, because the state can still grow on a full disk: the log
+//! keeps accepting records into its own reserved space.
 //!
-//! After a restart, the old temporary file is deleted and not reused. A power failure during a rename may have left it
-//! as a second name of the current snapshot.
+//! After a restart, the old temporary file is deleted and not reused. After a power failure during a rename, its name
+//! can still refer to the current snapshot, so writing to it would destroy that snapshot.
 
 use std::{io, sync::atomic::Ordering::Relaxed};
 
@@ -37,8 +37,9 @@ impl Index {
         reserved
     }
 
-    /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the
-    /// space. If `size_bytes` is `None`, borrows the expected size of this node's own next snapshot.
+    /// Borrows disk space for a snapshot from the log's reserve. Once the snapshot is written, the log can delete
+    /// files, which refills the reserve. If `size_bytes` is `None`, borrows the expected size of this node's own next
+    /// snapshot.
     pub(crate) async fn borrow_from_reserve(&self, size_bytes: Option<u64>) -> ReserveLoan {
         let (sender, lent) = oneshot::channel();
         let bytes = size_bytes.unwrap_or_else(|| *self.expected_bytes.borrow()) + BLOCK_BYTES as u64;
@@ -65,10 +66,11 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns how many bytes of reserved space are missing if snapshots grow to `size_bytes`. The log's reserve would
-    /// have to lend these bytes. The result is `(missing for the next snapshot, additionally missing for later
-    /// snapshots)`. Later snapshots need more, because each is written before its predecessor is deleted, so the disk
-    /// must hold two of the new size.
+    /// Returns how many bytes the log's reserve would have to lend if snapshots grew to `size_bytes`, as `(bytes for
+    /// the next snapshot, additional bytes for later snapshots)`.
+    ///
+    /// Each snapshot is written before its predecessor is deleted. So for later snapshots, the disk must hold two
+    /// snapshots of the new size.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);
@@ -134,8 +136,8 @@ impl Index {
 
     /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
     pub(super) fn renew_reservation(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
-        // On a full disk, reserve only the current snapshot's size, because anything more would come out of the log's
-        // reserve.
+        // On a full disk, reserve only the current snapshot's size. A larger reservation would use up space that the
+        // log has reserved for itself.
         if !self.log.has_disk_space() {
             written.reserved_bytes = self.snapshot_size_bytes();
         }

@@ -1,4 +1,5 @@
-//! Checks the index files against their checksums, and repairs them. Every function here may block.
+//! Checks the index files against their checksums, and repairs them. Assume that every function here blocks on disk
+//! I/O.
 
 use std::{
     io,
@@ -122,8 +123,8 @@ impl Index {
         self.is_cut_lost.load(Relaxed)
     }
 
-    /// Waits until damage is found. [`Self::take_repairs`] and [`Self::is_cut_lost`] then give the details. Only one
-    /// task may wait at a time.
+    /// Waits until damage is found. Call [`Self::take_repairs`] and [`Self::is_cut_lost`] afterwards to see what was
+    /// damaged. Must not be called by two tasks at the same time.
     pub(crate) async fn await_damage(&self) {
         self.damage_found.notified().await;
     }

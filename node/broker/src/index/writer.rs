@@ -25,11 +25,12 @@ pub(crate) struct IndexWriter {
     pub index: Arc<Index>,
     /// Notified when the state has queued a new write for the index writer.
     pub work: Arc<Notify>,
-    /// Notified when a job is done or the disk is full, so that the node checks whether it may apply more log entries.
+    /// Notified when a job is done or the disk is full. The node then checks whether it can resume applying log
+    /// entries.
     pub done: Arc<Notify>,
     /// The log index of the newest flushed entry.
     pub flushed: watch::Receiver<Option<u64>>,
-    /// The last log entry that the snapshot on disk covers. The log may be deleted up to this entry.
+    /// The last log entry that the snapshot on disk covers. It is safe to delete the log up to this entry.
     pub cut: watch::Sender<Option<LogId>>,
 }
 
@@ -49,7 +50,7 @@ impl IndexWriter {
         }
     }
 
-    /// Does the first job in the queue, or waits for a job if the queue is empty. On a full disk, the job stays in the
+    /// Runs the first job in the queue, or waits for a job if the queue is empty. On a full disk, the job stays in the
     /// queue.
     async fn do_next_job(&mut self) -> io::Result<()> {
         let job = self.state.read().index.jobs().1.cloned();
@@ -79,7 +80,7 @@ impl IndexWriter {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
                 }
-                // Pause before the retry. End the pause early if the next job in the queue becomes a cut, because a cut
+                // Pause before the retry. End the pause early if a cut moves to the front of the queue, because a cut
                 // frees disk space.
                 let has_new_cut = async {
                     while matches!(job, IndexFileJob::Cut { .. })
@@ -122,7 +123,8 @@ impl IndexWriter {
     async fn write(&self, job: IndexFileJob) -> io::Result<()> {
         let index = self.index.clone();
         let write = move || match &job {
-            // Save no segment on a full disk: the space that cleaning frees must first refill the log's reserve.
+            // Do not save a segment on a full disk. The segment would use up the space that cleaning frees, and that
+            // space must first refill the log's reserve.
             IndexFileJob::Save(segment) if !index.log().has_disk_space() => {
                 index.record_checkpoint_size(segment);
                 Err(io::ErrorKind::StorageFull.into())
@@ -143,8 +145,8 @@ async fn maintain_reservation(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
-        // Do not try while the disk is full. Free space must refill the log's reserve first, and a failed attempt would
-        // briefly release the existing reservation.
+        // Do not try to reserve more while the disk is full. Any free space must refill the log's reserve first. Also,
+        // a failed attempt would briefly release the existing reservation.
         while !index.log().has_disk_space() {
             tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
         }

@@ -18,9 +18,9 @@ impl<'a> AckSubject<'a> {
         let mut parts = rest.split(['.']);
         let (stream, consumer, offset) = (parts.next()?, parts.next()?, parts.nth(1)?.parse().ok()?);
         let (delivery, time_ns) = (parts.next()?, parts.next()?);
-        // The consumer's id is taken from the last three digits of the timestamp. Use 0 if the id or the delivery
-        // number cannot be parsed. Only a finish (an acknowledgement with further messages) uses these two values, and
-        // 0 matches no real delivery.
+        // The last three digits of the timestamp encode the consumer's id. If the id or the delivery number cannot be
+        // parsed, use 0, which matches no real delivery. These two values matter only for a *finish*: an
+        // acknowledgement that comes with further messages.
         let receipt = Receipt {
             consumer: time_ns.parse().map_or(0, |ns: u64| ns % 1_000),
             offset,

@@ -14,9 +14,11 @@ use super::{
 
 /// A batch is dropped when it gets no message for this long.
 const IDLE_BATCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limits of open batches. A batch that exceeds a limit is dropped. One connection may have `MAX_OPEN_BATCHES` batches.
-/// Their bodies may total `MAX_BYTES` or the maximum message size, whichever is larger. Subjects and headers may add
-/// [`MAX_HEADER_BYTES`] to that. `MAX_TOTAL_BYTES` applies to all connections together.
+/// The limits of open batches. A batch that exceeds a limit is dropped.
+///
+/// One connection can have up to `MAX_OPEN_BATCHES` batches. The total size of their bodies is limited to `MAX_BYTES`
+/// or the maximum message size, whichever is larger. With subjects and headers, the limit is [`MAX_HEADER_BYTES`]
+/// higher. `MAX_TOTAL_BYTES` applies to all connections together.
 const MAX_OPEN_BATCHES: usize = 50;
 const MAX_BYTES: usize = 4 << 20;
 const MAX_HEADER_BYTES: usize = 1 << 20;
@@ -26,9 +28,9 @@ const MAX_TOTAL_BYTES: usize = 128 << 20;
 pub(crate) struct Batches {
     /// The uncommitted batches, by connection id and then by `(stream, batch id)`.
     open: BTreeMap<u64, BTreeMap<(Arc<str>, String), OpenBatch>>,
-    /// For each connection, the last batch that was dropped because it exceeded a limit, and the error. The message
-    /// that exceeded the limit often asks for no reply, so the error is kept until the client tries to commit the
-    /// batch.
+    /// For each connection, the last batch that was dropped because it exceeded a limit, and the error. Often the error
+    /// cannot be sent at once, because the offending message asks for no reply. So it is kept here, and sent when the
+    /// client tries to commit the batch.
     dropped: BTreeMap<u64, (Arc<str>, String, ApiError)>,
     bytes: usize,
     last_owner: u64,
@@ -149,9 +151,9 @@ impl Batches {
             (all + batch.bytes, bodies + batch.body_bytes)
         });
         require_with(
-            // Check the bodies, the rest (`all - bodies`, mostly headers), and the total. Headers need a limit of their
-            // own, because a record may store them twice, parsed and raw, and the whole batch must fit into one log
-            // entry.
+            // Check three sizes: the bodies, the rest (`all - bodies`, mostly headers), and the total. Headers need
+            // their own limit because a record can store them twice, parsed and raw. Without that limit, the batch
+            // might not fit into one log entry.
             bodies <= max_body_bytes && all - bodies <= MAX_BYTES && all <= max_body_bytes + MAX_HEADER_BYTES,
             (400, 10199),
             format_args!(

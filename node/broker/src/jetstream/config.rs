@@ -89,8 +89,8 @@ fn refuse_negative_replicas(count: i64) -> Result<(), ApiError> {
     require(count >= 0, (400, 10133), "replicas count cannot be negative")
 }
 
-/// Fails if `unknown` names any field. A `nats-server` feature that Wiber lacks gets the given error codes. Any other
-/// field is reported as invalid JSON.
+/// Fails if `unknown` is not empty. If the field is a `nats-server` feature that Wiber lacks, the error has the given
+/// `code` and `err_code`. Any other field is reported as invalid JSON.
 fn refuse_unknown(unknown: &[String], (code, err_code): (u16, u16)) -> Result<(), ApiError> {
     match unknown.first() {
         Some(key) if UNSUPPORTED_FIELDS.contains(&key.as_str()) => Err(ApiError::new(
@@ -130,7 +130,7 @@ pub fn is_empty(json: &[u8]) -> bool {
     matches!(json.trim_ascii(), [] | b"{}" | b"null")
 }
 
-/// Returns whether no part of `subject` is empty.
+/// Returns whether all dot-separated parts of `subject` are non-empty. For example, `a..b` and `a.` are rejected.
 #[inline]
 pub fn is_subject(subject: &str) -> bool {
     !(subject.is_empty() || subject.starts_with('.') || subject.ends_with('.') || subject.contains(".."))
@@ -154,12 +154,12 @@ fn first_overlap(patterns: &[Pattern]) -> Option<(&Pattern, &Pattern)> {
     })
 }
 
-/// Returns whether a stream or a consumer may have this name.
+/// Returns whether `name` is a valid name for a stream or a consumer.
 fn is_name(name: &str) -> bool {
     check_topic(name).is_ok() && !name.contains(['.', '*', '>', '/', '\\'])
 }
 
-/// Converts a limit from a configuration. 0 and negative values mean no limit, and give `None`.
+/// Converts a limit from a configuration. Returns `None` for 0 and negative values, which mean "no limit".
 fn positive_limit(value: i64) -> Option<u64> {
     u64::try_from(value).ok().filter(|limit| *limit > 0)
 }
@@ -169,8 +169,8 @@ fn positive_ns_to_ms(ns: i64) -> Option<u64> {
     positive_limit(ns).map(|ns| ns.div_ceil(1_000_000))
 }
 
-/// Parses a configuration from the log. That can fail only if a newer version of Wiber wrote it, and then the defaults
-/// are used.
+/// Parses a configuration that is stored in the log. If parsing fails, logs an error and returns the defaults. That can
+/// happen only if a newer version of Wiber wrote the configuration.
 fn parse_stored<T: DeserializeOwned + Default>(json: &str) -> T {
     serde_json::from_str(json).unwrap_or_else(|error| {
         tracing::error!(target: "nats", "using defaults for a configuration that this version cannot read: {error}");

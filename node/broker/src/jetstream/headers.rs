@@ -27,7 +27,7 @@ pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// Returns the first value of the header `name`, unless it is empty.
+/// Returns the first value of the header `name`. Returns `None` if the header is missing or that value is empty.
 pub fn header_value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (_, value) = fields(block).find(|(key, _)| *key == name.as_bytes())?;
     Some(value).filter(|value| !value.is_empty())
@@ -41,7 +41,7 @@ pub fn take_header<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>
     Some((value, without_headers(block, is_it)))
 }
 
-/// Returns a copy of `block` without the headers for whose name `is_it` returns true.
+/// Returns a copy of `block` without some headers. A header is removed if `is_it` returns true for its name.
 pub fn without_headers(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let lines = block.split_inclusive(|byte| *byte == b'\n');
     let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(&is_it));
@@ -59,8 +59,8 @@ fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Converts a header block for storage, and returns `(headers, raw_block)`. `headers` has only the headers that are
-/// valid in a record. `raw_block` is a copy of `block`, or `None` if formatting `headers` reproduces `block` byte for
-/// byte.
+/// valid in a record. `raw_block` is a copy of `block`. It is `None` if no copy is needed, because formatting `headers`
+/// reproduces `block` byte for byte.
 pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
     let mut headers = Vec::new();
     for (key, value) in parse(block).take(MAX_HEADERS) {
@@ -103,8 +103,8 @@ pub fn block_of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
     with_headers(with_headers(block, tombstone), added)
 }
 
-/// Adds the `dead-*` headers to `block` if `record` is a dead letter. The stored block lacks them, because it was
-/// copied from the original.
+/// Adds the `dead-*` headers to `block` if `record` is a dead letter. A dead letter's stored block is a copy of the
+/// original message's block, so it lacks these headers.
 fn with_dead_letter_headers(block: &[u8], record: &Record) -> Vec<u8> {
     if record.group_op.is_none() {
         return block.to_vec();
@@ -124,7 +124,7 @@ fn with_dead_letter_headers(block: &[u8], record: &Record) -> Vec<u8> {
     with_headers(others, &added)
 }
 
-/// Adds headers to a block, which may be empty.
+/// Appends the headers `added` to `block`. Also works if `block` is empty.
 pub fn with_headers(mut block: Vec<u8>, added: AddedHeaders<'_>) -> Vec<u8> {
     if !added.is_empty() {
         block.truncate(block.trim_ascii_end().len());
@@ -156,8 +156,8 @@ pub fn status_block(status: &str, headers: AddedHeaders<'_>) -> Vec<u8> {
     block
 }
 
-/// Returns the subject of a record. Wiber's own clients can put any text into a key, but white space would break the
-/// control line. So this function percent-encodes white space.
+/// Returns the subject of a record: its key, or its topic if it has no key. White space is percent-encoded. Wiber's own
+/// clients can put white space into a key, and it would break the NATS control line.
 pub fn subject_of(record: &Record) -> Cow<'_, str> {
     let subject = record.extras().key.as_deref().unwrap_or(&record.topic);
     if !subject.bytes().any(|byte| byte.is_ascii_whitespace()) {

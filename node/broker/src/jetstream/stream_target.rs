@@ -115,9 +115,10 @@ impl StreamTarget {
         rights: &Rights,
     ) -> Result<MessageDraft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
-        // If the subject ends in `>`, check the rights again, this time with the subject as a pattern. Taken literally,
-        // `a.>` has two parts, so a right to `a.*` covers it. But an expectation (a `Nats-Expected-*` header) treats
-        // `a.>` as a wildcard. The wildcard also matches `a.b.c`, which that right does not cover.
+        // If the subject ends in `>`, check the rights again, this time with the subject as a pattern. For example, a
+        // right to `a.*` covers the literal subject `a.>`, which has two parts. But an expectation (a `Nats-Expected-*`
+        // header) treats `a.>` as a wildcard. The expectation would then also apply to `a.b.c`, and the right to `a.*`
+        // does not cover that subject.
         if draft.subject.ends_with('>') {
             rights.check_in_stream(
                 SubjectUse::publish(&self.name, Some(&draft.subject)),
@@ -154,8 +155,9 @@ impl StreamTarget {
         Ok(draft)
     }
 
-    /// Checks a message of an atomic batch. `earlier` has the subjects of the batch's previous messages. An expectation
-    /// or rollup must not cover those subjects, because it refers to the stream as it was before the batch.
+    /// Checks a message of an atomic batch. `earlier` has the subjects of the batch's previous messages. Fails if an
+    /// expectation or a rollup covers one of those subjects. Both refer to the stream as it was before the batch, so
+    /// they would miss the earlier messages.
     pub(crate) fn check_in_batch<'a>(
         &self,
         draft: MessageDraft<'a>,
@@ -196,7 +198,8 @@ impl StreamTarget {
     }
 
     /// Applies the subject transform. Also removes any status code from the first line of the headers. Otherwise a
-    /// client that later receives the message would mistake it for the server's signal that its pull has ended.
+    /// client that later receives the message would mistake it for a status message from the server, and conclude that
+    /// its pull has ended.
     pub(crate) fn transform(&self, draft: &mut MessageDraft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
@@ -213,8 +216,8 @@ impl StreamTarget {
         }
     }
 
-    /// Applies the subject transform, but keeps the original subject if the new subject is empty or too long. This is
-    /// for messages that cannot be refused.
+    /// Applies the subject transform, but keeps the original subject if the new subject is empty or too long. Use it
+    /// where refusing the message is not an option.
     pub(crate) fn transform_if_possible(&self, draft: &mut MessageDraft<'_>) {
         let subject = draft.subject.clone();
         self.transform(draft);
@@ -258,9 +261,8 @@ impl StreamTarget {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // If the message's TTL is shorter than the TTL of the stream's delete markers, raise it to the markers'
-            // TTL. A message may expire without leaving a marker, so it must itself stay long enough for a watcher to
-            // see it.
+            // Raise the message's TTL to at least the TTL of the stream's delete markers. A message can expire without
+            // leaving a marker, so the message itself must stay long enough for a watcher to see it.
             if let Some(least) = self
                 .config
                 .delete_marker_ttl_seconds()

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Formats microseconds since the Unix epoch as in RFC 3339. `None` gives the time that NATS uses for "never".
+/// Formats microseconds since the Unix epoch as in RFC 3339. For `None`, returns the timestamp that NATS uses for
+/// "never".
 pub fn time_text(us: Option<i64>) -> String {
     match us.and_then(chrono::DateTime::from_timestamp_micros) {
         Some(time) => time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true),
@@ -16,8 +17,8 @@ pub fn time_text(us: Option<i64>) -> String {
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch, rounded up if the client sent nanoseconds. Because of the rounding up,
-    /// `timestamp < us` gives the same result as a comparison with the client's exact time.
+    /// Microseconds since the Unix epoch. If the client sent nanoseconds, the value is rounded up, so that `timestamp <
+    /// us` is true exactly when `timestamp` is before the client's exact time.
     pub us: i64,
     text: String,
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use wiber_protocol::status::Activity;
 use wiber_telemetry::metrics::Histogram;
 
-/// The counters since the process started. All of them only rise, except for those of open connections and waiting output.
+/// A node's counters since the process started. The counts of open connections and of buffered output can rise and
+/// fall. All other counters only rise.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// The number of committed records that clients published on this node.
@@ -15,7 +16,8 @@ pub struct Counters {
     pub duplicates: AtomicU64,
     /// The number of publishes that were refused because an earlier record has the same id and different content.
     pub conflicts: AtomicU64,
-    /// The number of records that this node forwarded to the leader and for which the leader returned a result.
+    /// The number of records that this node forwarded to the leader. A record is counted only once the leader has
+    /// returned its result.
     pub forwarded: AtomicU64,
     /// The number of publishes without a known result: they timed out, or the leader was lost.
     pub timeouts: AtomicU64,

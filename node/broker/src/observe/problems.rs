@@ -1,8 +1,8 @@
-//! The table of everything that can be wrong with a group (`docs/monitoring.md`).
+//! The table of all problems that a group can have (`docs/monitoring.md`).
 //!
-//! A problem is shown to people as a [`Harm`], reported to alerts under a label, or both. Each row deliberately has
-//! different conditions for the two. A harm appears only after the problem has lasted for a while, and can be dismissed. A
-//! label is reported at once, because each alert has its own delay.
+//! A problem can be reported in two ways: to people as a [`Harm`], and to alerting systems as a metrics label. The two
+//! deliberately have different conditions. A harm appears only after the problem has lasted for a while, and can be
+//! dismissed. A label is set at once, because each alert rule applies its own delay.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const LOSS_ALERT_DURATION: Duration = Duration::from_hours(24);
 /// One kind of problem that a group can have, and the conditions for reporting it. [`PROBLEMS`] lists them all.
 pub(super) struct Problem {
     harm: Option<(Harm, Condition<Diagnosis>)>,
-    /// The value of the metrics' label `trouble`, and the condition under which a group gets that label.
+    /// The value of the metrics label `trouble` for this problem, and the trigger that sets the label on a group.
     pub alert: Option<(&'static str, Trigger)>,
     /// Whether a paused group can have this problem.
     applies_in_pause: bool,
@@ -29,10 +29,11 @@ type Condition<T> = fn(&T) -> bool;
 
 #[derive(Clone, Copy)]
 pub(super) enum Trigger {
-    /// The problem lasts while the condition holds. Its start time is the first round in which the condition held.
+    /// The problem is reported while the condition is true. Its start time is the first sampling round with a true
+    /// condition.
     While(Condition<Comparison>),
-    /// The problem lasts for the given period after the condition held. Its start time is the last round in which the
-    /// condition held.
+    /// The problem is reported for the given period after the condition was last true. Its start time is the last
+    /// sampling round with a true condition.
     After(Duration, Condition<Comparison>),
 }
 
@@ -59,7 +60,7 @@ pub(super) struct Comparison {
     /// The number of open jobs, excluding sleeping jobs and jobs that wait for their keys.
     pub lag: u64,
     pub is_paused: bool,
-    /// Jobs are open, and no member can take them.
+    /// Whether the group has open jobs but no member that could receive them.
     pub has_no_member: bool,
     /// Whether the group is stuck: it has a backlog, its oldest open job is the same as in the previous sample, and its
     /// lag has not fallen.
@@ -146,8 +147,8 @@ impl Diagnosis {
 }
 
 impl Problem {
-    /// Returns since when this problem is reported to alerts, or `None` if it is not. `before` is the result of the
-    /// previous round.
+    /// Returns the start time of this problem's alert, or `None` if the alert is not active. `before` is the value that
+    /// this function returned in the previous round.
     pub(super) fn alerting_since(
         &self,
         group: &Comparison,

@@ -1,8 +1,8 @@
-//! Judges the health of a group by its progress. Counts of jobs alone do not tell a busy group from a stuck one.
+//! Judges the health of a group by its progress, because a busy group and a stuck group can have the same job counts.
 //!
-//! The node samples its groups in rounds. `GroupSample` is one sample. `RatesAndTimers` keeps what the earlier rounds have shown: the rates
-//! of done and failed jobs, and since when the group stalls or fails. From `GroupSample` and `RatesAndTimers`, the node derives the
-//! group's *harms*: problems such as a hung job or a missing worker.
+//! The node samples its groups in rounds. `GroupSample` is one sample. `RatesAndTimers` accumulates the earlier
+//! samples: the rates of done and failed jobs, and when the group began to stall or fail. From these two, the node
+//! derives the group's *harms*: problems such as a hung job or a missing worker.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -24,13 +24,14 @@ use super::problems::Diagnosis;
 /// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
 /// of the workers' database.
 const GRACE_PERIOD_MS: u64 = 30_000;
-/// The minimum time that a job must wait before its group counts as behind, or run before the job counts as hung.
+/// A group counts as behind only if a job has waited at least this long. A job counts as hung only if it has run at
+/// least this long.
 const MIN_OVERDUE_MS: u64 = 60_000;
-/// How long a job may run before it counts as hung, if no other job waits and the usual run time is still unknown. In
-/// that case, this limit replaces `MIN_OVERDUE_MS`.
+/// A job counts as hung after running this long, if no other job waits and the usual run time is still unknown. In that
+/// case, this limit replaces `MIN_OVERDUE_MS`.
 const FIRST_RUN_LIMIT_MS: u64 = 300_000;
-/// Raises the time limit for groups with slow jobs: a job may wait or run for `HUNG_FACTOR` × the usual run time, or
-/// for `MIN_OVERDUE_MS` if that is longer.
+/// Raises the time limit for groups with slow jobs. A job is overdue after waiting or running for `HUNG_FACTOR` × the
+/// usual run time, or for `MIN_OVERDUE_MS` if that is longer.
 const HUNG_FACTOR: u64 = 5;
 /// Two thresholds share this value. A group needs at least this many failures in a row to count as failing. A single
 /// job needs at least this many failures to count as a poison job.
@@ -44,8 +45,9 @@ const MIN_UNRELIABLE_JOBS: f64 = 5.0;
 /// After this many successes in a row, earlier failures no longer count. A group that still fails at the rate
 /// `UNRELIABLE_SHARE` has only a 1 % chance of such a streak.
 const SUCCESSES_TO_RECOVER: u64 = 20;
-/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for `MIN_FAILURE_FREE_MS`. If
-/// failures are rare, the wait is `FAILURE_FREE_GAP_FACTOR` times the usual gap between failures.
+/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for a while. That
+/// period is `MIN_FAILURE_FREE_MS`. If failures are rare, it is `FAILURE_FREE_GAP_FACTOR` times the usual gap between
+/// failures instead.
 const MIN_FAILURE_FREE_MS: u64 = 3_000;
 const FAILURE_FREE_GAP_FACTOR: u64 = 4;
 /// The time constants of the exponentially decaying counts of attempts, in seconds. `SHORT_DECAY_S` is used for the current
@@ -57,8 +59,8 @@ const LONG_DECAY_S: f64 = 120.0;
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSample {
-    /// The group's job counts. They exclude the jobs in paused lanes, sleeping jobs, and jobs that wait behind a
-    /// sleeping job, which `in_paused_lanes`, `sleeping` and `behind_sleepers` count.
+    /// The group's job counts. Three kinds of jobs are excluded and counted separately: jobs in paused lanes
+    /// (`in_paused_lanes`), sleeping jobs (`sleeping`), and jobs that wait behind a sleeping job (`behind_sleepers`).
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
     /// The waiting jobs in lanes that a worker has deferred. `counts` includes them.
@@ -72,7 +74,8 @@ pub(crate) struct GroupSample {
     /// The date of the newest dead letter. `None` if the group's recent events include no dead letter.
     pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
-    /// Whether the node knows no leader. No group can make progress then, so this time does not count as a stall.
+    /// Whether the node currently knows of no leader. No group can make progress without a leader, so this time does
+    /// not count as a stall.
     pub is_out: bool,
     /// Whether the group has a worker. `None` for a NATS consumer, because each node knows only its own NATS clients.
     pub has_worker: Option<bool>,
@@ -88,7 +91,8 @@ pub(crate) struct GroupSample {
     /// The offset of the oldest open job.
     pub oldest: u64,
     /// `oldest_ms` is the age of the oldest open job. `waited_ms` is how long the most recently started job
-    /// ([`ProgressFigures::newest_start`]) had waited. Each is `None` unless this round has read that job's record.
+    /// ([`ProgressFigures::newest_start`]) waited before it started. Both need the job's record, so they are `None` if
+    /// it was not read in this round.
     pub oldest_ms: Option<u64>,
     pub waited_ms: Option<u64>,
 }
@@ -138,11 +142,11 @@ pub(crate) struct RatesAndTimers {
     attempts: AttemptTotals,
     short: DecayingSums,
     long: DecayingSums,
-    /// Decaying counts of recent attempts, like the field `long`. Unlike `long`, these counts are reset when the group
+    /// Decaying counts of recent attempts. They differ from the field `long` only in that they are reset when the group
     /// has recovered.
     judged: DecayingSums,
-    /// Measures how often jobs fail for the first time:
-    /// `(time of the last round with a first failure, moving average of the milliseconds between such rounds)`.
+    /// Measures how often jobs fail for the first time. Only rounds with at least one such failure count: `(time of the
+    /// last such round, moving average of the milliseconds between such rounds)`.
     new_failures: Option<(Instant, u64)>,
     /// The start times of three periods. Since `stalled_since`, jobs have been open but none has succeeded. Since
     /// `waiting_since`, jobs have been waiting. Since `idle_since`, jobs could have started but none has.
@@ -165,10 +169,11 @@ pub(crate) struct RatesAndTimers {
     oldest: Option<(u64, u64, bool)>,
     waited_ms: Option<u64>,
     ran_ms: Option<u64>,
-    /// When a rate limit last held jobs back. A single sample can miss the limit, because the limit lifts briefly whenever
-    /// the next job may start.
+    /// When a rate limit last held jobs back. The current sample alone is not reliable, because the limit lifts briefly
+    /// each time it admits a job.
     rate_limited_at: Option<Instant>,
-    /// The number of waiting jobs at the time `waiting_since + LONG_MS`. It is the baseline for detecting a growing backlog.
+    /// The number of waiting jobs at `MIN_OVERDUE_MS` after `waiting_since`. It is the baseline for detecting a growing
+    /// backlog.
     initial_backlog: u64,
 }
 
@@ -218,8 +223,8 @@ impl RatesAndTimers {
         }
     }
 
-    /// Returns whether this round needs to read the publish times of two jobs from the log. The first flag is for the
-    /// oldest open job, and the second for the job that started last.
+    /// Returns which publish times this round must read from the log: `[that of the oldest open job, that of the job
+    /// that started last]`.
     pub(crate) fn needed_publish_times(&self, facts: &GroupSample) -> [bool; 2] {
         [
             open_job_count(&facts.counts) > 0
@@ -294,7 +299,8 @@ impl RatesAndTimers {
         self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_DECAY_S);
         // Restart all three timers if no progress can be expected: the group is paused, no leader is known, or no job
         // is open. Also restart them if no job was open in the previous round (`oldest` is `None`), because the jobs
-        // may have arrived only just now. In addition, each timer restarts when the thing that it waits for happens.
+        // might have only just arrived. Each timer also has its own reason to restart. For example, `stalled_since`
+        // restarts when a job succeeds.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),
@@ -334,9 +340,8 @@ impl RatesAndTimers {
             ));
         }
         // The streak of failures continues while a failed job is still open, or while the last failure is recent. It
-        // also continues if the group has dead jobs and is still running or failing jobs. Without that last rule, a
-        // group whose jobs all die at their first attempt would be missed, because it never has an open job that has
-        // failed.
+        // also continues if the group has dead jobs and is still running or failing jobs. The last rule covers a group
+        // whose jobs all die at their first attempt: that group never has a failed job that is still open.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.required_failure_free_ms(), now)
             || (facts.counts.dead > 0
@@ -464,7 +469,7 @@ fn has_failed_job(facts: &GroupSample) -> bool {
     facts.counts.retrying > 0 || facts.signs.most_failed.is_some_and(|(_, failures)| failures > 0)
 }
 
-/// Returns whether a worker could start a job now, as far as the counts tell.
+/// Returns whether a worker could start a job now, judging only by the sampled counts.
 fn can_start(facts: &GroupSample) -> bool {
     let is_held = facts.held_by == Some(LaneWait::Deferred)
         || (facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some()));

@@ -2,7 +2,7 @@
 //!
 //! The Raft engine does not check entries that it has already committed. It reports them as stored, whatever the leader
 //! sent. Normally the leader compares the two logs before it sends anything. A leader that runs Wiber's first release
-//! does not, so the follower must detect the conflict.
+//! skips that comparison, so the follower must detect the conflict.
 
 use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
@@ -52,9 +52,8 @@ pub(crate) async fn check_append(
     )))
 }
 
-/// Returns whether `vote` names a different leader than the one this node knows for the same term. Two leaders in one
-/// term are possible only if a voter forgot its vote, because its data folder was restored from a copy. The Raft engine
-/// fails if it learns of the second leader.
+/// Returns whether `vote` names a second leader for the current term. The Raft engine would fail if it saw such a vote.
+/// A term can have two leaders only if a voter voted twice, because its data folder was restored from a copy.
 fn is_second_leader(replica: &Replica, vote: Vote) -> bool {
     let known = replica.raft.state(|state| state.vote());
     known.committed && known.term == vote.term && known.voted_for != vote.voted_for
@@ -158,7 +157,8 @@ mod tests {
 
     const COMMITTED: LogId = LogId { term: 2, index: 4 };
 
-    /// Returns an entry. Entries with different traces have different bytes.
+    /// Returns an encoded entry. Pass different values of `trace` to get entries with the same term and index but
+    /// different bytes.
     fn entry(term: u64, index: u64, trace: u64) -> Bytes {
         let log_id = LogId { term, index };
         let entry = Entry::encode(GroupId(0), log_id, EntryKind::Blank, (trace, false), &[]);

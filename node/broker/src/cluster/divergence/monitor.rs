@@ -29,7 +29,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed comparison, for example because the other node is still starting.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two attempts to find out which of the conflicting logs a majority has.
+/// The pause between two rounds of comparisons while it is unknown which side of a conflict has the majority.
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of requests to a peer in the search for the first differing entry. Four are enough for 2^32 entries.
 const MAX_ROUNDS: usize = 8;
@@ -70,9 +70,10 @@ async fn watch_member(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // A failed comparison is normally retried quickly. Use the normal interval instead while the member's disk
-        // hangs, or while a node with a new data folder runs at the member's address. Both may last for days. On a slow
-        // link, quick retries would also take bandwidth from the new node while it copies the log.
+        // A failed comparison is normally retried after `RETRY_PAUSE`. Wait the longer `INTERVAL` instead while the
+        // member's disk hangs, or while a node with a new data folder runs at the member's address. Both states can
+        // last for days. On a slow link, quick retries would also use bandwidth that the new node needs to copy the
+        // log.
         let is_replaced = || {
             let found = link
                 .connected()
@@ -136,8 +137,8 @@ async fn compare_and_record(replica: &Replica, link: &Link, id: RaftId) -> Resul
 /// If this node leads but lacks entries that the member `id` has committed, hands leadership over to that member.
 /// Otherwise this node would commit different entries at the same indexes.
 ///
-/// A current leader can lack committed entries only after a data folder was restored. The other case is a leader of an
-/// earlier term that has not stepped down yet.
+/// A leader can lack committed entries in two cases: a data folder was restored, or the leader belongs to an earlier
+/// term and has not stepped down yet.
 async fn hand_over_if_behind(replica: &Replica, id: RaftId, committed: Option<LogId>) {
     let Some(missing) = committed.filter(|committed| !replica.log.has(*committed)) else {
         return;
@@ -163,7 +164,8 @@ async fn hand_over_if_behind(replica: &Replica, id: RaftId, committed: Option<Lo
     }
 }
 
-/// Compares the committed logs up to the lower of both committed positions. Also returns the peer's position.
+/// Compares the two committed logs up to the lower of the two commit indexes. Returns the peer's last committed entry
+/// and the result.
 async fn compare(
     replica: &Replica,
     link: &Link,
@@ -220,10 +222,10 @@ struct ComparedEntry {
 
 struct ComparisonResult {
     committed: Option<LogId>,
-    /// The log entries for which both nodes' fingerprints were available, so that they could be compared.
+    /// The result for each entry that could be compared. An entry is left out if either node lacks its mark.
     compared: Vec<ComparedEntry>,
-    /// Whether the comparison also vouches for all earlier entries. It does if both nodes' running hashes start at the
-    /// same entry.
+    /// Whether a match at a compared entry proves that all earlier entries match too. True if both nodes' running
+    /// hashes start at the same entry.
     covers_all: bool,
 }
 
@@ -318,7 +320,8 @@ async fn watch_verdict(replica: &Replica) {
     }
 }
 
-/// Puts this node in or out of service according to `standing`, and logs why.
+/// Puts this node in or out of service, and logs why. The node is out of service if `standing` is `Outvoted` or
+/// `Undecided`.
 async fn apply_verdict(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {
@@ -371,7 +374,7 @@ fn current_verdict(replica: &Replica) -> MajorityVerdict {
 }
 
 impl Histories {
-    /// Returns the number of the connection on which the logs were compared last.
+    /// Returns the number of the connection that the last comparison with the member `id` used.
     fn last_compared_connection(&self, id: RaftId) -> Option<u64> {
         self.compared.borrow().get(&id).map(|found| found.connection)
     }

@@ -64,9 +64,9 @@ fn describe_other_nodes(histories: &Histories, conflict: &Conflict) -> String {
     names.join(" and ")
 }
 
-/// Describes the messages that this node has from the log entry `from` on. Also says how many log entries follow this
-/// node's commit index. Those entries may have been acknowledged too: the node may have been killed before it learnt
-/// that they were committed.
+/// Describes the messages in this node's log, starting at the entry `from`. Also reports how many entries follow this
+/// node's commit index. Clients may have received acknowledgements for those entries too, if this node was killed
+/// before it learnt that they were committed.
 pub(super) async fn describe_own_messages(replica: &Replica, from: u64) -> String {
     let committed = replica.log.durable_committed().unwrap_or(0);
     // Wait until all committed entries are applied, which is not yet the case right after the node's start.

@@ -7,8 +7,8 @@ use crate::platform::disk_calls::Call;
 
 /// After this time without a flush, the node tests the disk with an extra flush, called a probe.
 pub(super) const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// A single disk call may take this many times as long as the time limit of a flush. Calls get the higher limit because
-/// reads and index writes compete for a busy disk.
+/// The timeout of a single disk call, as a multiple of the timeout of a flush. It is longer because reads and index
+/// writes compete for a busy disk.
 const LIMITS_PER_CALL: u32 = 2;
 /// The slowest accepted throughput. A call's timeout grows by its size divided by this rate.
 const SLOWEST_BYTES_PER_S: u64 = 4 << 20;
@@ -22,7 +22,7 @@ pub(super) struct DiskSample {
     /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space, so the
     /// wait does not count as a hung flush.
     pub is_full: bool,
-    /// Whether the Lamport clock has timed out while waiting for its write to the disk.
+    /// Whether the Lamport clock's write of its ceiling to the disk has timed out. If so, the disk counts as hung.
     pub is_ceiling_late: bool,
     pub calls: Vec<Call>,
 }
@@ -104,8 +104,8 @@ impl HangDetector {
 mod tests {
     use super::*;
 
-    /// Simulates an idle log for a minute. `ends` maps the second in which a probe begins to the second in which it
-    /// ends. Returns the seconds in which the disk's verdict (hung or working) changes.
+    /// Simulates an idle log for a minute. A probe that begins at second `s` ends at second `ends(s)`. Returns the
+    /// times, in seconds, when the verdict changes between hung and working.
     fn verdict_change_times(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> DiskSample) -> Vec<u64> {
         let mut judge = HangDetector::new(Duration::from_secs(6), Duration::ZERO);
         let (mut end, mut changes) = (None, Vec::new());

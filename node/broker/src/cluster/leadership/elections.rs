@@ -2,10 +2,10 @@
 //!
 //! On an overloaded or suspended machine, the engine's election timeout passes while the leader's heartbeats wait in
 //! this node's sockets. Without this module, the engine would start an election before it reads them. If several nodes
-//! share the machine, they would all miss the heartbeats, and the election would succeed. So the engine may start
-//! elections only after the leader has been silent while this node ran.
+//! share the machine, they would all miss the heartbeats, and the election would succeed. So this module counts the
+//! leader's silence only while this process runs, and forbids elections until that silence is long enough.
 //!
-//! A node also starts no election if it cannot become the leader: because it was removed, because its disk hangs, or
+//! It also forbids elections if this node cannot become the leader: because it was removed, because its disk hangs, or
 //! because its committed log conflicts with other members' logs.
 
 use std::sync::Arc;
@@ -35,7 +35,8 @@ fn may_start_election(replica: &Replica, now_us: u64) -> bool {
         return false;
     }
     match replica.raft.state(|state| state.leader()) {
-        // The founder of a new cluster becomes a candidate first, so that the first election has no split vote.
+        // The cluster has had no election yet. Wait for `founder_head_start`, so that the founder is the only candidate
+        // and the vote does not split.
         None if replica.raft.state(|state| state.term()) == 0 => {
             return replica.started.elapsed() >= replica.timings.founder_head_start;
         }

@@ -126,7 +126,7 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
     if vote.committed && !is_for_leader || !is_voter(&membership, replica.own) {
         return false;
     }
-    // This node has voted for another candidate. Wait first, because that candidate may win.
+    // This node has voted for another candidate. Give that candidate time to win before starting a new election.
     if !vote.committed
         && vote.voted_for != replica.own
         && await_new_leader(replica, vote.term.saturating_sub(1)).await

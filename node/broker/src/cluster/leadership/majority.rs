@@ -1,11 +1,11 @@
 //! Sends the leader's heartbeats, and watches whether a majority answers.
 //!
-//! A leader without a majority accepts no records, but it stays the leader until it hears of another one. If it still
+//! A leader without a majority accepts no records, but it stays the leader until it hears of a new leader. If it still
 //! reaches a minority, it can block an election. Voters that hear its heartbeats vote for nobody else, and the other
-//! nodes may need those votes for a majority. So such a leader pauses its heartbeats from time to time.
+//! nodes may need those votes for a majority. So a leader without a majority pauses its heartbeats from time to time.
 //!
-//! The Raft engine can do this itself (`quorum_loss_probe_interval`), but it would start as soon as the lease is over.
-//! Then a leader that was only busy for a moment would lose its leadership.
+//! The Raft engine has its own option for these pauses (`quorum_loss_probe_interval`), but would pause as soon as the
+//! lease expires. Then a leader that was only busy for a moment would lose its leadership.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -16,7 +16,7 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{replica::Replica, rpc::names::Names};
 
-/// A leader reports that it has lost the majority once its lease has been expired for this many heartbeat intervals.
+/// How many heartbeat intervals a leader waits after its lease has expired, before it reports the loss of the majority.
 const MAJORITY_LOSS_HEARTBEATS: u32 = 2;
 /// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The pause must cover the
 /// leader's lease, an election timeout and the election itself. It also allows for one failed election, started by a
@@ -102,8 +102,8 @@ fn voter_responses(replica: &Replica) -> VoterResponses {
     })
 }
 
-/// Sends no heartbeats for a while, so that the voters that this leader can still reach are free to elect a new leader.
-/// Returns early when this node no longer leads.
+/// Pauses the heartbeats, so that the voters that still hear this leader become free to vote for another node. Returns
+/// early when this node no longer leads.
 async fn pause_heartbeats(replica: &Replica) {
     replica.heartbeats_paused.store(true, Ordering::Relaxed);
     let mut state = replica.raft.watch();

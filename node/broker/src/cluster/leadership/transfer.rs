@@ -11,7 +11,7 @@ pub(crate) async fn hand_over(replica: &Replica, names: &Names) {
     hand_over_among(replica, names, |_| true).await;
 }
 
-/// Like [`hand_over`], but considers only the voters for which `is_fit` returns true.
+/// Like [`hand_over`], but considers a voter only if `is_fit` returns true for it.
 pub(super) async fn hand_over_among(replica: &Replica, names: &Names, is_fit: impl Fn(RaftId) -> bool) {
     let recent = replica.timings.election_timeout_min;
     let next = replica.raft.state(|state| {

@@ -13,7 +13,8 @@ pub(super) struct KnownMember<'a> {
     pub is_leader: bool,
 }
 
-/// A change of the members that an operator has requested, and the address that the new member must have.
+/// A membership change that an operator has requested. If `host` or `port` is set, a joining node with a different host
+/// or port is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestedChange {
     pub change: Change,
@@ -30,13 +31,12 @@ pub(super) enum Admission {
     Refuse(String),
 }
 
-/// Decides about a request to join. `is_awaited` says whether the node was left out when the cluster was formed and has
-/// never joined since.
+/// Admits or refuses a node that asks to join. `is_awaited` says whether the node was left out when the cluster was
+/// formed and has never joined since.
 ///
 /// A joining node that has a member's name replaces that member. This happens when the member's data folder was
-/// deleted, or when an older folder is used again.
-/// But if the member runs on another machine, the node is refused. Otherwise, the two processes would replace each other
-/// for ever.
+/// deleted, or when an older folder is used again. But if the member is running on another machine, the joining node is
+/// refused. Otherwise, the two processes would keep replacing each other.
 pub(super) fn decide(
     join: &JoinRequest,
     members: &[KnownMember<'_>],
@@ -57,9 +57,9 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // Refuse the join if a running member with the same name (a *rival*) is the leader, or has a different address
-        // than the joining node. A running voter is always a rival. A running learner is a rival only if the joining
-        // node's Raft id is not in the membership yet.
+        // Refuse the join if a member with the same name is the leader, or is a *rival* at a different address than the
+        // joining node. A running voter is always a rival. A running learner is a rival only if the joining node's Raft
+        // id is not in the membership yet.
         let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);
@@ -85,7 +85,7 @@ pub(super) fn decide(
     }
 }
 
-/// Returns the address that the operator has requested, if `member` has a different address.
+/// Returns the expected `host:port` if the address of `member` differs from the address in the operator's request.
 fn wrong_address(requested: &RequestedChange, member: &Member) -> Option<String> {
     let host = requested.host.as_ref().unwrap_or(&member.host);
     let port = requested.port.unwrap_or(member.port);

@@ -1,5 +1,6 @@
 //! Records the first join of each *awaited* node: a node that was left out when the cluster was formed. An awaited node
-//! joins without a request of an operator, but only once: if it is removed later, it must not come back by itself.
+//! is admitted without an operator's request. That must apply only to its first join, or the node would rejoin by
+//! itself after being removed.
 
 use std::{sync::Arc, time::Duration};
 

@@ -14,8 +14,8 @@ use crate::replica::Replica;
 /// The pause between two checks whether a member's engine is ready.
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Starts or awaits the first election of a new cluster. Returns when that election has begun, or when the time in
-/// which only the founder may be a candidate is over.
+/// Starts the first election of a new cluster on the founder, and waits for it on the other nodes. Returns when that
+/// election has begun, or when the founder's head start is over.
 pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCluster) -> anyhow::Result<()> {
     let has_begun = || replica.raft.state(|state| state.term()) > 0;
     if !formed.founding.members.contains_key(&replica.own) || has_begun() {

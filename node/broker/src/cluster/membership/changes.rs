@@ -1,8 +1,8 @@
 //! Completes changes of voters that an earlier leader left unfinished.
 //!
-//! A change of voters takes two log entries, unless every old majority overlaps every new one. If the leader fails after
-//! the first entry, the next leader must write the second, because the Raft engine does not. Until then, every decision
-//! needs both a majority of the old voters and a majority of the new voters.
+//! A change of voters needs two log entries, unless every old majority overlaps every new majority. If the leader fails
+//! after the first entry, the Raft engine does not write the second entry by itself. So this module writes it on the
+//! next leader. Until then, every decision needs both a majority of the old voters and a majority of the new voters.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -46,7 +46,7 @@ pub(crate) struct Discovery {
     pub configured: Vec<Member>,
     /// The names of configured nodes that are not needed to form the cluster (`--form-without`).
     pub without: Vec<String>,
-    /// Whether the node may only join an existing cluster and never form a new one (`--rebuild`).
+    /// If true, the node only joins an existing cluster and never forms a new cluster (`--rebuild`).
     pub join_only: bool,
     /// The value of `cluster_id` in `cluster.yaml`.
     pub expected: Option<ClusterId>,
@@ -68,7 +68,7 @@ pub(crate) enum JoinAnswer {
     None,
 }
 
-/// What a node without a cluster does next, after it has asked the configured nodes whether they have a cluster.
+/// The next step of a node that has no cluster yet. It is chosen after each round of probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DiscoveryAction {
     /// Probe again, because the nodes `missing` have not answered.
@@ -90,9 +90,9 @@ pub(crate) enum DiscoveryAction {
 }
 
 impl DiscoveryAction {
-    /// Applies the `cluster_id` of `cluster.yaml`, which is `expected`. Turns every action that would found a different
-    /// cluster into a `Conflict`, so that a new, empty cluster cannot replace the expected one. Joining an existing
-    /// cluster with a different id stays allowed, because restoring a backup changes the id.
+    /// Enforces the `cluster_id` in `cluster.yaml`, passed as `expected`. Turns every action that would create a
+    /// different cluster into a `Conflict`, so that a new, empty cluster cannot replace the expected cluster. Joining
+    /// an existing cluster with a different id stays allowed, because restoring a backup changes the id.
     fn without_founding(self, expected: ClusterId) -> Self {
         match self {
             Self::Adopt(ref formed) if formed.cluster_id == expected => self,
@@ -257,8 +257,9 @@ impl Discovery {
         JoinAnswer::None
     }
 
-    /// Sends a join request to each node in `answers` whose cluster passes `wanted`, until a leader answers. Asking a
-    /// single node is not enough: that node may know no leader, for example because it was removed from the cluster.
+    /// Sends a join request to each node in `answers`, until a leader answers. Skips a node unless `wanted` returns
+    /// true for its cluster id. Asking a single node is not enough: that node might not know the leader, for example
+    /// because it was removed from the cluster.
     async fn ask_each_to_join(
         &self,
         answers: Vec<(Member, Option<ProbeReply>)>,
@@ -276,11 +277,11 @@ impl Discovery {
         JoinAnswer::None
     }
 
-    /// Requests that this node become a voter. Tries the cluster's members in turn, until the leader answers. The
+    /// Asks the leader to make this node a voter. Tries the cluster's members in turn, until the leader answers. The
     /// request has no effect if this node already is a voter.
     ///
-    /// Besides the nodes in `cluster.yaml`, it tries `members`, the last known membership. That matters after all nodes
-    /// were replaced, when the file may list no current member.
+    /// Tries both the nodes in `cluster.yaml` and `members`, the last known membership. The file alone is not enough:
+    /// after all nodes were replaced, it might not list any current member.
     pub(crate) async fn ask_to_become_voter(&self, mut members: Vec<Member>) -> JoinAnswer {
         members.retain(|member| self.configured.iter().all(|known| known.name != member.name));
         members.extend(self.configured.iter().cloned());
@@ -432,8 +433,8 @@ pub(crate) fn decide(
     }
 }
 
-/// Derives a new cluster's id from the random Raft ids of its members. So a founder that crashes after its announcement
-/// founds the same cluster again, and not a second one.
+/// Derives a new cluster's id from the random Raft ids of its members. If the founder crashes after announcing the
+/// cluster, it derives the same id after its restart, and so does not create a second cluster.
 fn cluster_id_of(founding: &Membership) -> ClusterId {
     let (mut hasher, mut id) = (blake3::Hasher::new(), [0; 16]);
     for member in founding.members.keys() {

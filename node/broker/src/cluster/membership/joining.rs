@@ -27,8 +27,8 @@ use crate::{
     timings::Timings,
 };
 
-/// A joining node has this long to catch up with the log. After that, another node can join. The slow node keeps its
-/// entries and asks again.
+/// How long a joining node has to catch up with the log. After that, its join ends, so that another node can join. The
+/// slow node keeps the entries that it has copied, and asks to join again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handler of join requests. One node joins at a time.
@@ -161,8 +161,9 @@ impl JoinHandler {
 
     /// Decides whether to admit a joining node. Returns `None` if this leader cannot decide now.
     ///
-    /// To admit or refuse a node, the leader must have heard from a majority recently. To refuse, its membership must
-    /// also be committed. Otherwise it could refuse a rightful member based on an outdated or tentative membership.
+    /// Any decision requires that the leader has heard from a majority recently. A refusal also requires that the
+    /// leader's membership is committed. Otherwise the leader could refuse a valid member because of an outdated or
+    /// uncommitted membership.
     fn decide(&self, join: &JoinRequest, state: RaftState<'_>, timings: &Timings) -> Option<Admission> {
         let voters: BTreeSet<RaftId> = state.voters().collect();
         let members: Vec<KnownMember<'_>> = state
@@ -220,8 +221,8 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     Ok(true)
 }
 
-/// Tells a joining node which kinds of backup the cluster lacks. After a restore, only the first node has this
-/// information. The alert about missing backups must continue even if that node is lost.
+/// Tells a joining node which kinds of backup the cluster lacks. After a restore, only the restored node has this
+/// information. Passing it on keeps the alert about missing backups active if the restored node is lost.
 async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) -> anyhow::Result<()> {
     const CONNECTION_LOST_TEXT: &str = "the connection to it was lost";
     let [continuous, file] = replica.backups.missing_kinds();
@@ -246,11 +247,11 @@ async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) ->
 
 /// The membership change that makes a joining node a voter.
 struct Promotion {
-    /// The membership to which the change applies.
+    /// The id of the membership that this change is based on.
     known: MembershipId,
     /// The voters after the change.
     voters: BTreeSet<RaftId>,
-    /// Former Raft ids of the node that are members without a vote.
+    /// The node's former Raft ids that are still learners. They must be removed from the membership.
     learners: BTreeSet<RaftId>,
 }
 

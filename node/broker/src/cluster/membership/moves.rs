@@ -4,11 +4,11 @@
 //! Nodes find each other without these addresses (see [`crate::rpc::addresses`]). But clients, the gateway and nodes of
 //! the first release read them.
 //!
-//! A copy of a whole cluster, started on other machines, needs care. A node detects that it may be a copy because its
-//! own address differs from the stored one. Suppose that the copy's `cluster.yaml` omits a member: that member's stored
-//! address still leads to the original cluster. If the leader stored the new addresses of the other members, they would
-//! no longer look moved, and would connect to the original. So if every member that answers has moved, the leader
-//! stores no address until it knows the addresses of all members.
+//! A copy of a whole cluster, started on other machines, must not connect to the original. A node suspects that it is a
+//! copy when its actual address differs from its stored address. Suppose that the copy's `cluster.yaml` omits a member:
+//! that member's stored address still leads to the original cluster. If the leader stored the new addresses of the
+//! other members, those members would stop suspecting that they are copies, and would connect to the original. So if
+//! every member that answers has moved, the leader stores no address until it knows the addresses of all members.
 
 use std::{sync::Arc, time::Duration};
 
@@ -77,8 +77,8 @@ fn changed_addresses(members: Vec<(RaftId, Member, Option<Member>)>) -> Vec<(Raf
     changed.filter(|(_, stored, found)| stored != found).collect()
 }
 
-/// Returns the address at which this node is connected to the member `id`. Returns `None` unless the node at that
-/// address has identified itself as this member.
+/// Returns the address of this node's connection to the member `id`. Returns `None` unless the node at that address has
+/// identified itself as this member.
 fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> Option<Member> {
     if id == replica.own {
         return Some(own.clone());
@@ -92,8 +92,8 @@ fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> O
 async fn store_addresses(replica: &Replica, changed: &[(RaftId, Member, Member)], known: &MembershipId) {
     let found = changed.iter().map(|(id, _, found)| (*id, found.clone()));
     if let Err(error) = replica.raft.set_addresses(found.collect(), known).await {
-        // The change fails if another membership change is in progress, or if this node no longer leads. The next
-        // periodic comparison of addresses tries again.
+        // The change fails if another membership change is in progress, or if this node no longer leads. `run` retries
+        // it after `ADDRESS_CHECK_INTERVAL`.
         tracing::debug!(target: "raft", "could not store new addresses of members, trying again: {error}");
         return;
     }

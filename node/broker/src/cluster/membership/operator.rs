@@ -36,8 +36,8 @@ use crate::{
 /// How long a request waits for the new member to be started and to copy the log. The member can still complete its join
 /// after that.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
-/// How long a membership change waits for its new node to ask to join. After this time, another requested change may
-/// replace the waiting change.
+/// If the new node of a membership change has not asked to join within this time, a request for another change is
+/// allowed to cancel the waiting change.
 const REPLACEABLE_AFTER: Duration = Duration::from_secs(30);
 /// How long a request waits for an obstacle to clear: another change that is not complete, or members that do not
 /// answer.
@@ -69,12 +69,12 @@ pub enum ChangeError {
 #[derive(Clone, Default)]
 pub(crate) struct CurrentRequest(Arc<Mutex<Weak<OpenChange>>>);
 
-/// A membership change for which at least one request is waiting. All requests for the same change share this value.
+/// A membership change that at least one request is waiting for. Identical requests share one `OpenChange`.
 struct OpenChange {
     requested: RequestedChange,
     since: Instant,
     /// Whether this change removes a node that an earlier change was still waiting to add. The removal then cancels the
-    /// earlier change, and is valid even though the node may not be a member.
+    /// earlier change, and is valid even if the node is not a member yet.
     cancels_wait: bool,
     /// Set if a later request has cancelled this change. Holds the change that was requested instead.
     replaced_by: Mutex<Option<Change>>,
@@ -89,11 +89,11 @@ impl CurrentRequest {
     /// Registers a requested membership change, until the returned value is dropped. Identical requests share one
     /// `OpenChange`.
     ///
-    /// Only one change can be open at a time. But a change that waits for a new node can be replaced in two cases: at
-    /// once by a request that removes that node, and by any request if the node has not asked to join for
-    /// [`REPLACEABLE_AFTER`].
+    /// Only one change can be open at a time. But if the open change is waiting for a new node, a later request can
+    /// cancel it. A request to remove that node cancels it at once. Any other request cancels it if the node has not
+    /// asked to join for [`REPLACEABLE_AFTER`].
     ///
-    /// The callback `has_joined` tells whether the named node is a member or is copying the log.
+    /// The callback `has_joined` returns whether the named node is a member or is copying the log.
     fn open(
         &self,
         requested: RequestedChange,
@@ -324,8 +324,8 @@ impl Operator {
             Err(Refusal::AlreadyMember(reason) | Refusal::SimilarName(reason)) => {
                 Err(ChangeError::Refused(reason))
             }
-            // Wait instead of refusing at once. The change may only look unsafe because a new leader has not heard from
-            // all members yet.
+            // Wait instead of refusing at once. If this leader is new, it has not heard from all members yet, so a safe
+            // change can look unsafe.
             Err(Refusal::Unsafe(reason)) => Ok(Progress::Blocked(reason, timings.member_silence * 2)),
         }
     }
@@ -355,7 +355,8 @@ fn leader_view(state: RaftState<'_>, last: u64, timings: &Timings) -> LeaderView
     }
 }
 
-/// Runs a membership change of the engine. The change continues if the caller stops waiting.
+/// Submits `step` to the Raft engine and waits for the result. The step runs in its own task, so it continues if the
+/// caller stops waiting.
 async fn commit(replica: &Replica, known: MembershipId, step: MembershipAction) -> Result<(), String> {
     let raft = replica.raft.clone();
     let changing = runtime::spawn(async move {

@@ -1,11 +1,12 @@
-//! Notices that the nodes in `cluster.yaml` belong to different clusters.
+//! Detects that the nodes in `cluster.yaml` belong to different clusters.
 //!
-//! The problem: clients send messages to any node in `cluster.yaml`. If one node runs with a wrong data folder, or with
-//! data that a new cluster has replaced, each cluster would acknowledge and return some of the messages.
+//! Clients send messages to any node in `cluster.yaml`. Suppose that one node runs with a wrong data folder, or with
+//! data that a new cluster has replaced. The messages would then be split between two clusters, and each cluster would
+//! return only its own part.
 //!
-//! The method: a node stays in service only if its cluster has more running nodes than any other cluster. As an
-//! exception, a cluster always stays in service if it has a leader and contains most of the nodes in `cluster.yaml`.
-//! Nodes of another cluster therefore cannot stop it.
+//! To prevent that, a node stays in service only if its cluster has more running nodes than any other cluster. As an
+//! exception, a cluster always stays in service if it has a leader and contains most of the nodes in `cluster.yaml`. So
+//! nodes of another cluster cannot take a healthy cluster out of service.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -92,8 +93,8 @@ impl OtherClusters {
         let found = links.iter().filter_map(|link| {
             let connected = link.connected()?;
             let hello = connected.hello.as_ref()?;
-            // Count a member as part of this cluster even if its `Hello` names no cluster. The `Hello` dates from when
-            // the connection was opened, and the node may have joined the cluster since.
+            // Count a member as part of this cluster even if its `Hello` names no cluster. The `Hello` was sent when
+            // the connection was opened, so it is outdated if the node has joined the cluster since.
             let is_member = self
                 .replica
                 .raft
@@ -121,8 +122,8 @@ impl OtherClusters {
     }
 }
 
-/// Returns a reason to take this node out of service if another cluster has at least as many nodes as this node's
-/// cluster, `own`. `found` lists `(name, cluster)` for each other node in `cluster.yaml` that has answered.
+/// Returns why this node must go out of service, or `None` if its cluster, `own`, has more nodes than any other
+/// cluster. `found` lists `(name, cluster)` for each other node in `cluster.yaml` that has answered.
 fn out_of_service_reason(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
     let mut names: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
     for (name, cluster) in found {

@@ -1,13 +1,13 @@
 //! Decides the next step of a membership change that an operator has requested.
 //!
-//! The decision depends only on the current membership and on the change. If a change is interrupted, for example by
-//! the loss of the leader, requesting it again therefore resumes it.
+//! The decision depends only on the current membership and on the change. So the operator can resume an interrupted
+//! change, for example after the loss of the leader, by requesting it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{ids::RaftId, members::Change};
 
-/// The leader's view of the members, from which it decides the next step of a membership change.
+/// The leader's view of the members. It is the input of `next_step`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderView {
     /// The leader's own Raft id.
@@ -19,7 +19,7 @@ pub(crate) struct LeaderView {
     pub live: BTreeSet<RaftId>,
     /// The members that lack log entries which the leader had when the change was requested.
     pub lagging: BTreeSet<RaftId>,
-    /// Nodes that the leader knows, but that need not be members: those of `cluster.yaml`, and former members.
+    /// The names of the nodes in `cluster.yaml` and of former members. These nodes are not necessarily members now.
     pub known: BTreeSet<String>,
 }
 
@@ -34,7 +34,7 @@ impl LeaderView {
         self.voters.values().chain(self.learners.values())
     }
 
-    /// Fails if no node is called `name`, but some node's name differs from it only in upper and lower case.
+    /// Fails if `name` matches a node's name only when case is ignored, for example `N4` when the node is called `n4`.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let nodes = || self.members().chain(&self.known);
         if nodes().any(|node| node == name) {
@@ -77,7 +77,7 @@ pub(crate) enum Refusal {
     /// A replacement was requested, but the new node is already a member.
     #[error("{0}")]
     AlreadyMember(String),
-    /// The name of the new member differs from that of another node only in upper and lower case.
+    /// The new member's name differs from another node's name only in case, for example `N4` and `n4`.
     #[error("{0}")]
     SimilarName(String),
     /// After the change, the cluster would have no working majority.
@@ -85,8 +85,9 @@ pub(crate) enum Refusal {
     Unsafe(String),
 }
 
-/// Returns the next step of `change`. `is_begun` says whether the leader has already accepted the change, so that an
-/// earlier step may have been done. Then it is no error if the member to remove is gone, or if the new member has joined.
+/// Returns the next step of `change`. `is_begun` is true if the leader has already accepted the change. In that case it
+/// is no error if the member to remove is gone, or if the new member has joined, because an earlier step can have done
+/// that.
 pub(crate) fn next_step(
     change: &Change,
     is_begun: bool,
@@ -200,7 +201,7 @@ fn join_sorted_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
 mod tests {
     use super::*;
 
-    /// Creates a situation in which n1 leads. Voters with a `!` after their name do not answer.
+    /// Returns a `LeaderView` with n1 as the leader. Voters with a `!` after their name do not answer.
     fn view_with_voters(of: &[&str]) -> LeaderView {
         let mut now = LeaderView {
             own: RaftId(1),
@@ -267,7 +268,7 @@ mod tests {
         assert_next_step(&add("N4"), &now, &MembershipAction::AwaitJoin);
         now.known = ["n4".to_owned()].into();
         assert_eq!(refusal(&add("N4"), &now), "N4 is unknown; did you mean n4?");
-        // A name that differs from another only in case is accepted if nodes with both names exist.
+        // `N4` is accepted despite its similarity to `n4`, because the leader knows a node with each name.
         now.known = ["n4", "N4"].map(str::to_owned).into();
         assert_next_step(&add("N4"), &now, &MembershipAction::AwaitJoin);
     }
@@ -359,8 +360,7 @@ mod tests {
         assert_eq!(next(&replace("n3", "n4"), &both), Ok(set));
         let replaced = view_with_voters(&["n1", "n2", "n4"]);
         assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(MembershipAction::Done));
-        // The only voter has no other voter to hand leadership over to, so the new member must join as a second voter
-        // first.
+        // A single voter cannot hand leadership over. So the new member must first join as a second voter.
         assert_next_step(
             &replace("n1", "n4"),
             &view_with_voters(&["n1"]),

@@ -15,8 +15,8 @@ use crate::{
 
 /// The pause between two join requests.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
-/// A leader that has had no majority for this long sends a join request, to find out whether it is still a member. A
-/// removed leader has no other way to find out: no node contacts it, so it never learns of the newer term.
+/// A leader that has had no majority for this long sends a join request, to find out whether it is still a member. No
+/// node contacts a removed leader, so without this request it would never learn of its removal or of the newer term.
 const MEMBERSHIP_CHECK_AFTER: Duration = Duration::from_secs(5);
 
 /// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns

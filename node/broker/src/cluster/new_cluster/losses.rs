@@ -1,5 +1,5 @@
-//! Describes the log entries that an operator gives up. The counts also include requests that were duplicates or were
-//! refused. Telling those apart would require applying the entries.
+//! Describes the log entries that an operator gives up. The counts include duplicate and refused requests, because
+//! those can be recognized only by applying the entries.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +39,7 @@ impl Losses {
             let entries = log.read(next, last + 1, APPEND_BYTES)?;
             next = entries.last().context("the log ends early")?.index + 1;
             for stored in entries {
-                // Catch panics, because the bug that crashes the nodes may be in the decoder.
+                // Catch panics. The operator may be giving these entries up because decoding them crashes the nodes.
                 match std::panic::catch_unwind(|| Change::decode(&Entry::decode(stored.bytes)?)) {
                     Ok(Ok(Change::Records(batch))) => {
                         batch.records.into_iter().for_each(|record| losses.add(record));

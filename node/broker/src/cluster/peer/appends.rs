@@ -1,7 +1,7 @@
 //! Passes the appends that arrive on one connection to the Raft engine, without waiting for each reply.
 //!
-//! If the engine refuses an append, it also refuses all appends that it has already received after that one. The next
-//! append starts a new stream to the engine.
+//! If the engine refuses an append, it also refuses all later appends that it has already received. The next append to
+//! arrive starts a new stream to the engine.
 
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ async fn run_stream(
     let (feed, input) = mpsc::channel(APPEND_WINDOW);
     let mut replies = std::pin::pin!(replica.raft.append_stream(ReceiverStream::new(input)));
     let mut waiting: VecDeque<Header> = VecDeque::new();
-    // The size of each append in `waiting`, which the engine has not answered yet.
+    // The size in bytes of each append in `waiting`, the appends that the engine has not answered yet.
     let mut sizes: VecDeque<u64> = VecDeque::new();
     let mut next = Some(first);
     loop {
@@ -60,8 +60,8 @@ async fn run_stream(
             }
             let accepted = accepted_entries(replica, &append);
             // Pass a probe to the engine even on a full disk. A probe is an append that begins beyond the end of this
-            // log. The engine's answer tells the leader where this log ends, and only then does the leader send a
-            // snapshot.
+            // log. The engine's answer tells the leader where this log ends. The leader needs that answer before it can
+            // send a snapshot.
             let is_probe = || {
                 waiting.is_empty()
                     && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)
@@ -114,8 +114,9 @@ async fn run_stream(
     }
 }
 
-/// Returns whether the engine may get another append while appends of these `sizes` are unanswered. On a full disk, the
-/// engine gets one append at a time. The reason is that an unanswered append may not have reached the log yet, so the
+/// Returns whether another append can be passed to the engine now. `sizes` has the sizes of the unanswered appends.
+///
+/// On a full disk, only one append is passed at a time. An unanswered append might not have reached the log yet, so the
 /// log would report more spare space than is really left.
 fn can_accept_append(log: &Log, sizes: &VecDeque<u64>) -> bool {
     sizes.is_empty()
@@ -128,7 +129,7 @@ fn size_bytes(append: &AppendRequest) -> u64 {
     append.entries.iter().map(|entry| entry.len() as u64).sum()
 }
 
-/// Returns how many entries of `append` this node accepts, counted from the first one.
+/// Returns how many entries at the start of `append` this node accepts. It accepts all of them unless its disk is full.
 fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     let log = replica.log.log();
     if log.has_disk_space()

@@ -1,10 +1,11 @@
 //! Decides which entries a follower accepts on a full disk.
 //!
-//! The follower refuses new records, but spends its reserved disk space on entries without records: a membership change,
+//! The follower refuses new records, but uses its reserved disk space for entries without records: a membership change,
 //! a retention decision, or the first entry of a leader's term. Without those entries, strong reads would fail, and
-//! retention could not free disk space. A log has no gaps, so the follower also needs the records before such an entry.
+//! retention could not free disk space. A log has no gaps, so to store one of those entries the follower must also
+//! accept the records that precede it.
 //!
-//! The chunks that cleaning writes count as records. While the leader itself refuses new records,
+//! The chunks that log cleaning writes count as records. While the leader itself refuses new records,
 //! [`crate::write::disk_space`] lets the follower accept more kinds of entries.
 
 use wiber_protocol::{
@@ -15,25 +16,25 @@ use wiber_protocol::{
 };
 use wiber_storage::UNFLUSHED_BYTES;
 
-/// One append may use at most `1 / RESERVE_DIVISOR` of the remaining reserve.
+/// The new entries of one append are limited to `1 / RESERVE_DIVISOR` of the remaining reserved disk space.
 const RESERVE_DIVISOR: u64 = 4;
-/// An append up to this size is accepted even if no reserved space is left, as happens after the log was truncated.
-/// Such an append usually fits into the file's last block. If it does not, the log's writer waits for free space.
+/// An append up to this size is accepted even if no reserved space is left, for example after the log was truncated. An
+/// append this small usually fits into the file's last block. Otherwise the log's writer waits for free space.
 const SMALL_APPEND_BYTES: u64 = 256;
 /// Uncommitted records from earlier terms are accepted only while this much reserved space is left.
 const MIN_SPARE_BYTES: u64 = 2 * UNFLUSHED_BYTES;
 
-/// Returns how many entries of `append` to accept, counted from the first one. `spare_bytes` is the reserved disk space
-/// that is left. `is_stored` returns whether the log has an entry already.
+/// Returns how many entries at the start of `append` to accept. `spare_bytes` is the remaining reserved disk space.
+/// `is_stored` returns whether an entry is already in the log.
 pub(super) fn accepted_entries(
     append: &AppendRequest,
     spare_bytes: u64,
     is_stored: impl Fn(LogId) -> bool,
 ) -> usize {
     let max_new_bytes = (spare_bytes / RESERVE_DIVISOR).max(SMALL_APPEND_BYTES);
-    // An entry is *inherited* if it is uncommitted and from an earlier leader's term. Accept such entries even if they
-    // have records. A log has no gaps, so this node needs them before it can store the new leader's first entry, which
-    // may come in a later append.
+    // An entry is *inherited* if it is uncommitted and from an earlier leader's term. Accept inherited entries even if
+    // they contain records. The new leader's first entry follows them, possibly in a later append, and this node cannot
+    // store that entry without them.
     let is_inherited = |id: LogId| {
         id.term < append.vote.term && append.leader_commit.is_none_or(|commit| id.index > commit.index)
     };
@@ -75,8 +76,8 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// Returns how many entries a follower accepts when the leader of term 5, which has committed entry 10, sends
-    /// `entries` from the index `first` on. Each entry is `(term, size of its records)`.
+    /// Returns how many of `entries` a follower accepts. Each entry is `(term, size of its records)`, and their indexes
+    /// start at `first`. The sender is the leader of term 5, and its commit index is 10.
     fn accepted_count(spare_mib: u64, first: u64, entries: &[(u64, usize)]) -> usize {
         let entry = |(&(term, size), index)| {
             let kind = if size == 0 {

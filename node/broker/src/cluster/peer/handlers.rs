@@ -39,8 +39,8 @@ use crate::{
 
 pub(crate) use incoming::IncomingSnapshot;
 
-/// If two processes claim the same Raft id, this node asks the earlier process whether it still runs. This is the
-/// timeout for the answer.
+/// How long to wait for a process to answer a `Hello`. When a second process claims the same Raft id, this node sends a
+/// `Hello` to the first process to check whether it still runs.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The parts of the node that are needed to answer requests of other nodes.
@@ -102,7 +102,7 @@ impl Handlers {
         })
     }
 
-    /// Answers a node that introduces itself on a new connection. Remembers the address of a member.
+    /// Answers the `Hello` that another node sends on a new connection. If that node is a member, stores its address.
     async fn answer_hello(&self, hello: Hello) -> Response {
         let own_cluster = self.local.identity.ids().0;
         let Some(replica) = self.replica.get() else {
@@ -272,8 +272,8 @@ async fn reserve_snapshot_space(replica: &Replica, size_bytes: u64, may_borrow: 
     };
     let reserved = reserve().await;
     // If the disk had too little space, try again with space borrowed from the node's disk reserve. Do not borrow if
-    // the reserve is intact but too small for the snapshot: releasing it would not help, and other programs could take
-    // the space.
+    // the reserve is intact but smaller than the snapshot. The snapshot still would not fit, and other programs could
+    // use up the released space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;
@@ -290,7 +290,8 @@ async fn find_duplicate_process(replica: &Replica, hello: &Hello) -> Option<Memb
     if known.raft_id != hello.raft_id || known.run == hello.run {
         return None;
     }
-    // Check that the process to which this node is already connected still runs. It may have ended a moment ago.
+    // This node is already connected to another process with that Raft id. Check that it still answers, because it
+    // might have just exited.
     let asked = Request::Hello(replica.links.hello());
     match link.call(asked, None, HELLO_TIMEOUT).await {
         Ok(Response::Hello(answer)) if answer.run == known.run => Some(connected.address.clone()),
@@ -338,8 +339,9 @@ pub(crate) fn queue_forwarded_records(
     }
 }
 
-/// Stores an advance request from the member `from`: a request for a NATS consumer's next messages before they exist
-/// (see `write/advances.rs`). Returns whether it was stored, or `None` if it is invalid or `from` is not a member.
+/// Stores an *advance request* from the member `from`. An advance request asks for a NATS consumer's next messages
+/// before they exist (see `write/advances.rs`). Returns whether the request was stored, or `None` if it is invalid or
+/// `from` is not a member.
 fn store_advance_request(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
     let record = Batch::decode(request.records).ok()?.records.pop()?;
     let link = replica

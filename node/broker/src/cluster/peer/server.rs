@@ -2,9 +2,9 @@
 //!
 //! Appends are answered in order. Other requests are answered as soon as their results are ready.
 //!
-//! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. Peers may send
-//! such requests after this node's data folder was replaced. The requests of discovery and hellos are exempt
-//! from this check.
+//! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. They can arrive
+//! after this node's data folder was replaced, when peers still use its old ids. Discovery requests and hellos are
+//! exempt from this check.
 
 use std::sync::{Arc, OnceLock};
 
@@ -64,8 +64,9 @@ pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>
     }
 }
 
-/// Tells the peer regularly that a large request is still arriving, so that the peer keeps waiting for the answer. The
-/// notice is a response that matches no request. Every release treats such a response as a sign of life.
+/// While a large request is still arriving, regularly sends the peer a progress notice, so that the peer keeps waiting
+/// for the answer. The notice is a response with `rpc_id` 0, which matches no request. Every release treats it as proof
+/// that this node is alive.
 ///
 /// `first` is the header of the peer's first request.
 async fn report_receive_progress(
@@ -150,16 +151,16 @@ async fn read_requests(
             peer_format = Some(hello.max_format);
         }
         // Record the newest log format that the peer supports when its hello arrives, and again on each `History`
-        // request. Recording it once is not enough: after broken connections, this node may wrongly conclude that the
-        // peer runs an older version.
+        // request. After broken connections, this node can wrongly conclude that the peer runs an older version.
+        // Recording the format again corrects that.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.record_max_format(header.from, max);
         }
         match request {
             request if is_for_hung_disk(&request, &server) => {
                 let response = match request {
-                    // This request needs no disk, so it is answered although the disk hangs. Answer it inline, because
-                    // requests that wait for the disk may have used up the limit on concurrent requests.
+                    // This request needs no disk, so answer it although the disk hangs. Answer it inline, because
+                    // requests that are stuck on the disk might occupy all slots for concurrent requests.
                     Request::Configuration { known } => server.local.agreement.answer_config_request(known),
                     _ => Response::Refused(DISK_HANGS_REFUSAL.to_owned()),
                 };
@@ -234,8 +235,8 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
     None
 }
 
-/// Returns whether this node's disk hangs and the request must therefore bypass its handler. The handler might block on
-/// the disk. Or its answer might make the sender treat this node as a working member.
+/// Returns whether the request must skip its normal handler because this node's disk hangs. The handler could block on
+/// the disk, or its answer could make this node look like a working member to the sender.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;

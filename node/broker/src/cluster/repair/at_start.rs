@@ -1,7 +1,8 @@
 //! Repairs a log that does not open because a segment is damaged.
 //!
-//! If another node has the damaged entries, they are replaced in place. Otherwise they were never committed, or the other
-//! nodes have deleted them. The log is then cut at the damage, and the leader sends the rest again.
+//! If another node has the damaged entries, they are replaced in place. If no node has them, they were either never
+//! committed or already deleted on the other nodes. This node then truncates its log at the damage, and the leader
+//! sends the rest again.
 
 use std::time::Duration;
 
@@ -19,10 +20,11 @@ use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
 /// The pause between two rounds of requests to the other nodes.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The number of initial rounds in which a missing answer from the other nodes is not reported, because connecting to
-/// them takes a moment.
+/// Missing answers are not reported during this many initial rounds of requests, because connecting to the other nodes
+/// takes a moment.
 const ROUNDS_BEFORE_WARNING: u32 = 5;
-/// After the other nodes' logs have grown, this node assumes for this many rounds of requests that they have a leader.
+/// Growth of the other nodes' logs shows that they have a leader. After seeing growth, this node assumes for this many
+/// rounds of requests that they still have a leader.
 const ROUNDS_ASSUMING_LEADER: u32 = 100;
 
 /// The inputs for repairing the log while the node starts.
@@ -37,8 +39,8 @@ pub(crate) struct StartupRepair<'a> {
 }
 
 impl StartupRepair<'_> {
-    /// Repairs `damage`, the first damaged range of the log. `text` describes the damage. Keeps waiting as long as a
-    /// node that might have the entries has not answered.
+    /// Repairs `damage`, the first damaged range of the log. `text` describes the damage. If a node that might have the
+    /// entries does not answer, keeps waiting for that node.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
         self.links.addresses.enable_non_member_fallback();
@@ -114,8 +116,8 @@ impl PeerLogGrowth {
         self.longest = longest;
     }
 
-    /// Returns whether the other nodes had a leader a moment ago. The operator must then not be advised to force a new
-    /// cluster.
+    /// Returns whether the other nodes had a leader a moment ago. If so, their cluster still works, and the operator
+    /// must not be advised to force a new cluster.
     fn had_leader_recently(&self) -> bool {
         self.rounds_left > 0
     }
@@ -138,8 +140,8 @@ fn last_resort_advice(from: u64, answers: &Answers) -> String {
     }
 }
 
-/// Returns whether this node may truncate its log at the damage: the other nodes have every committed entry that it
-/// would delete.
+/// Returns whether it is safe to truncate the log at the damage. It is safe if the other nodes have every committed
+/// entry that the truncation would delete.
 fn may_cut(damage: &Damage, answers: &Answers) -> bool {
     let committed = damage.committed.map(|(term, index)| LogId { term, index });
     let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();

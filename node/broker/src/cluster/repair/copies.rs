@@ -21,10 +21,10 @@ use crate::{
     timings::Timings,
 };
 
-/// A summary of the other nodes' answers when none of them could supply the damaged entries.
+/// A summary of the other nodes' answers to a request for the damaged entries. Returned when no node could supply them.
 #[derive(Default)]
 pub(super) struct Answers {
-    /// The nodes that may have a copy, but did not answer.
+    /// The nodes that did not answer. They might still have a copy.
     pub(super) silent: Vec<String>,
     /// Whether some node's version is too old to send copies.
     pub(super) has_older: bool,
@@ -146,7 +146,7 @@ async fn request_copy(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Copy
     }
 }
 
-/// Answers [`Request::Entries`] from an open log. Fails if this node has the first entry and cannot read it.
+/// Answers [`Request::Entries`] from an open log. Fails if the first requested entry is in the log but cannot be read.
 pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, Refusal> {
     let read = replica
         .log
@@ -183,8 +183,8 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Answers [`Request::Entries`]. Fails if no entries are found, because without opening the log this node cannot be
-    /// sure that the entries are absent.
+    /// Answers [`Request::Entries`]. If no entries are found, fails instead of reporting that they are absent. Without
+    /// opening the log, this node cannot be sure that they are absent.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk, .. } = self.clone();
         let read =

@@ -1,5 +1,8 @@
-//! Repairs the snapshot that replaces the log's deleted start, by fetching a copy from another node. All nodes have the
-//! same state at a given entry, so any snapshot is usable if there is no gap between it and this node's log.
+//! Fetches a copy of the snapshot from another node when this node's snapshot is damaged. The snapshot replaces the
+//! deleted start of the log.
+//!
+//! All nodes have the same state at a given entry. So any node's snapshot is usable, as long as no entries are missing
+//! between the snapshot and this node's log.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -72,7 +75,7 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
     for (_, member) in replica.other_members() {
         // A snapshot replaces the log up to an entry, called the *cut*. Accept the other node's snapshot only if this
         // node has already reached that cut. A later cut would delete entries that this node still reads. It could also
-        // delete records that log cleaning has copied to later entries which are not on this disk yet.
+        // lose records: log cleaning copies records to later entries, and those entries might not be on this disk yet.
         let fits = |copy: &FetchedSnapshot| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =

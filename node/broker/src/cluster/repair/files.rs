@@ -23,7 +23,7 @@ const MEMORY_SOURCE_NAME: &str = "this node's memory";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ScrubTarget {
     /// The small files. They store the vote, the log's start, the commit position, the node's identity and the upper
-    /// bound of its Lamport clock. The files in [`FileRepairer::kept`] belong here too.
+    /// bound of its Lamport clock. The files in [`FileRepairer::kept`] are checked in the same step.
     Small,
     Cut,
     /// The index segment that begins at this entry.
@@ -149,9 +149,9 @@ impl FileRepairer {
     }
 
     async fn scrub_small_files(&self) -> io::Result<()> {
-        // Check the log's small files first, and stop on any error except a full disk. The error may mean that the data
-        // folder was emptied or unmounted. The next step would then rewrite the identity file there, and a folder with
-        // an identity but no log blocks the node's next start.
+        // Check the log's small files first, and stop on any error except a full disk. The error can be caused by an
+        // emptied or unmounted data folder. The next step would then recreate the identity file in the empty folder,
+        // and the node refuses to start from a folder with an identity but no log.
         let in_log = match self.scrub_log_metadata(None).await {
             Err(error) if !is_disk_full(&error) => return Err(error),
             in_log => in_log,

@@ -1,12 +1,14 @@
 //! Handles a *lost tail*: damaged entries that recovery has removed from the end of the log. The node must find out
 //! whether those entries were acknowledged.
 //!
-//! Until that is known, the node votes as if it still had these entries. It votes only for a log that reaches the *bound*:
-//! the highest log id that the removed entries can have had. Its own log is below the bound, so it cannot lead.
+//! Until that is known, the node votes as if it still had these entries. The *bound* is the highest log id that a
+//! removed entry could have had. The node votes only for a candidate whose log reaches the bound. Its own log ends
+//! below the bound, so it cannot lead.
 //!
-//! Two rules lower the bound. A current leader has all committed entries, so the bound drops to the leader's last entry. And
-//! once every member has answered, the bound drops to the end of the longest log, because no later entry exists anywhere. The
-//! second rule lets a cluster restart after a power failure has torn the last write of every node.
+//! Two rules lower the bound. First, if a current leader answers, the bound drops to the leader's last entry, because a
+//! leader has all committed entries. Second, once every member has answered, the bound drops to the end of the longest
+//! log, because no later entry exists anywhere. The second rule lets a cluster restart after a power failure has torn
+//! the last write of every node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,13 +25,15 @@ use crate::replica::Replica;
 
 /// The pause before this node asks the other members for their last entries again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The node logs a warning if, after this many rounds of asking the members, it still cannot rule out that its lost
-/// entries were acknowledged.
+/// After this many rounds of asking the members, the node logs a warning if it is still possible that its lost entries
+/// were acknowledged.
 const ROUNDS_BEFORE_WARNING: u32 = 20;
 
-/// Resolves the loss of entries at the end of the log. Asks the other members repeatedly, until the *bound* (the
-/// highest log id that a lost entry can have had) is no longer above this node's last entry. Then marks the lost tail
-/// as settled. `given_up` is the value of `--give-up-entry`: if it is the first lost index, the bound is dropped.
+/// Resolves the loss of entries at the end of the log. The *bound* is the highest log id that a lost entry could have
+/// had. Asks the other members repeatedly, until the bound is at or below this node's last entry. Then marks the lost
+/// tail as settled.
+///
+/// `given_up` is the value of `--give-up-entry`. If it is the index of the first lost entry, the bound is dropped.
 pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
     let (bound, from) = (replica.log.lost_entries_bound(), lost.from);
     if given_up == Some(from) {
@@ -57,7 +61,8 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
     }
 }
 
-/// Warns if `--give-up-entry` has no effect. The node still starts, because the option may be left over from a repair.
+/// Warns if `--give-up-entry` has no effect. The node still starts, because the operator might just have forgotten to
+/// remove the option after a repair.
 pub(crate) fn warn_if_give_up_unused(given_up: Option<u64>, lost: Option<LostTail>) {
     if let Some(index) = given_up.filter(|index| lost.is_none_or(|lost| lost.from != *index)) {
         tracing::warn!(
@@ -105,8 +110,8 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     silent
 }
 
-/// Asks a member for its last log entry. The question is sent as a pre-vote request that can never be granted, because
-/// every version of Wiber answers pre-votes, and the reply names the last entry.
+/// Asks a member for its last log entry, by sending a pre-vote request that can never be granted. The reply to a
+/// pre-vote contains the last entry, and every version of Wiber answers pre-votes.
 async fn fetch_last_log_id(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
     let request = Request::PreVote(VoteRequest {
         vote: Vote {
@@ -127,8 +132,8 @@ async fn fetch_last_log_id(replica: &Replica, id: RaftId, member: &Member) -> Op
     }
 }
 
-/// Returns whether the member that answered with `vote` still leads in that term. The vote alone does not show it: a
-/// former leader keeps its vote over a restart, and may have lost entries itself.
+/// Returns whether the member that answered with `vote` still leads in that term. The vote alone is no proof: a former
+/// leader still has the same vote after a restart, and could have lost entries itself.
 async fn is_still_leader(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
     if !vote.committed || vote.voted_for != id || vote.term < replica.log.voted_term() {
         return false;

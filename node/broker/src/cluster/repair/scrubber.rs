@@ -33,7 +33,7 @@ pub(crate) async fn run(files: Arc<FileRepairer>) {
         // End the pass at the log's current end, because a pass that included new entries might never finish.
         let end = log.flushed_index().map_or(0, |last| last + 1);
         // Begin each pass at a random segment. Otherwise, a node that restarts often would never reach some segments.
-        // Their damage would go unnoticed, because a node does not check old segments when it opens its log.
+        // Damage in those segments would stay undetected, because opening the log does not check old segments.
         let first = log
             .segments()
             .choose(&mut runtime::rng())

@@ -49,14 +49,15 @@ pub(crate) struct Plan {
     /// The first and last offset of the records that the group skips because retention deleted them.
     pub skip: Option<(u64, u64)>,
     /// The offsets of delivered records that cannot be redelivered, because they have since been replaced or have
-    /// expired. The leader acknowledges each of them itself, once no member holds it.
+    /// expired. The leader acknowledges these records itself, as soon as no member holds them.
     pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
-    /// The offsets in `deliver` whose attempt is already counted in the log. The earlier delivery was never sent, so
-    /// this delivery reuses its attempt number.
+    /// The offsets in `deliver` whose delivery attempt is already counted in the log. These records were assigned
+    /// before but never sent, so the new delivery reuses the attempt number.
     pub counted: BTreeSet<u64>,
-    /// The records to move to the dead-letter topic, each with the reason why its last delivery failed, if known.
+    /// The records to move to the dead-letter topic, as `(record, why its last delivery failed)`. The reason is `None`
+    /// if unknown.
     pub dead_letters: Vec<(DeliveredRecord, Option<DeliveryFailure>)>,
 }
 
@@ -68,7 +69,8 @@ impl Plan {
             && self.dead_letters.is_empty()
     }
 
-    /// Returns the offsets whose delivery attempt the log has yet to count, as ranges.
+    /// Returns the offsets in `deliver` that are not in `counted`, as ranges. Their delivery attempts must still be
+    /// counted in the log.
     pub(crate) fn uncounted_ranges(&self) -> Vec<RangeInclusive<u64>> {
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
         let offsets = self.deliver.iter().map(|(_, record)| &record.offset);
@@ -109,8 +111,8 @@ struct Member {
 }
 
 impl Member {
-    /// Returns how many more records the member can take. `released` is the number of its held records to treat as
-    /// already acknowledged.
+    /// Returns how many more records can be assigned to the member now. `released` of the records that it holds are
+    /// treated as already acknowledged.
     fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
         (self.max_in_flight + released)
@@ -124,7 +126,7 @@ struct PendingAck {
     member: MemberId,
     delivery: u32,
     deadline: Duration,
-    /// Whether an acknowledgement is on its way into the log.
+    /// Whether an acknowledgement of this record has been submitted to the log but is not applied yet.
     is_acking: bool,
 }
 
@@ -135,7 +137,7 @@ pub(crate) struct Coordinator {
     pub(super) history: History,
     /// The records that members hold, by offset.
     pending_acks: BTreeMap<u64, PendingAck>,
-    /// The records whose last delivery failed, by offset. Each has the member that held the record, and the reason.
+    /// The records whose last delivery failed: offset to `(member that held the record, reason)`.
     failed: BTreeMap<u64, (MemberId, DeliveryFailure)>,
     /// The member that received a record last. The member after it has the next turn.
     last_served: MemberId,
@@ -179,11 +181,11 @@ impl Coordinator {
         });
     }
 
-    /// Takes a record away from a member that does not want to process it, so that the record is redelivered. Returns
-    /// `false` if the member did not hold the record.
+    /// Handles a member's rejection of a record, so that the record is redelivered. Returns `false` if the member did
+    /// not hold the record.
     pub(crate) fn nack(&mut self, member: MemberId, offset: u64) -> bool {
-        // Ignore the nack if the record's current delivery has not been sent yet. The member must then mean an earlier
-        // delivery, which has timed out.
+        // Ignore the nack if the record's current delivery has not been sent yet. The nack must then refer to an
+        // earlier delivery that has timed out.
         let is_unsent = self.pending_acks.get(&offset).is_some_and(|pending_ack| {
             let delivery = pending_ack.delivery;
             self.history.unsent.contains(DeliveredRecord { offset, delivery })
@@ -206,7 +208,8 @@ impl Coordinator {
         true
     }
 
-    /// Notes that an acknowledgement of `offsets` was submitted. It will precede the next plan in the log.
+    /// Marks the records at `offsets` as being acknowledged (`is_acking`). Their acknowledgement was submitted and will
+    /// precede the next plan in the log, so that plan can already assign new records to their members.
     pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: GroupView<'_>) {
         // Ignore a range that extends beyond the delivered records, because `apply` will refuse that acknowledgement.
         if !offsets.is_empty() && *offsets.end() <= view.group.highest_reached_offset() {
@@ -216,7 +219,8 @@ impl Coordinator {
         }
     }
 
-    /// Lets a member receive one more record, in place of one that was deleted before it was sent.
+    /// Adds one to the number of records that a member can still receive. Call it when an assigned record was deleted
+    /// before it was sent, so that the record does not count against the member's limit.
     pub(crate) fn refund_delivery(&mut self, member: MemberId) {
         if let Some(member) = self.members.get_mut(&member) {
             member.remaining = member.remaining.saturating_add(1);
@@ -260,8 +264,8 @@ impl Coordinator {
             self.failed
                 .insert(offset, (pending_ack.member, DeliveryFailure::Timeout));
         }
-        // Forget the failed deliveries of records that were acknowledged meanwhile, or whose group was moved to another
-        // offset. The delivery count of these records is 0.
+        // Remove the failures of records whose delivery count is back at 0. That happens when a record is acknowledged,
+        // or when the group is moved to another offset.
         self.failed.retain(|offset, _| view.group.deliveries(*offset) > 0);
         self.history.unsent.remove_outdated(view.group);
     }
@@ -283,22 +287,23 @@ impl Coordinator {
         view: GroupView<'_>,
         is_ready: impl Fn(MemberId) -> bool,
     ) -> Plan {
-        // If retention has deleted the group's next records, the group must skip them. The members must learn of the
-        // skip before they get later records.
+        // If retention has deleted the group's next records, the group must skip them. The members must be told about
+        // the skip before they receive later records.
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {
-            // Count the records whose acknowledgement is submitted but not committed. This plan treats their places as
-            // free. Reset `is_acking`, so that later plans do not: the leader may still refuse the acknowledgement.
+            // Count each member's records whose acknowledgement is submitted but not committed. This plan treats those
+            // records as no longer held. Reset `is_acking`, so that later plans count them as held again, because the
+            // leader can still refuse the acknowledgement.
             if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
         let plan = self.plan_with_capacities(now, view, self.capacities(&is_ready, &acking));
-        // The plan uses capacity that pending acknowledgements will free. But a member may leave as soon as its
-        // acknowledgement is confirmed, without processing the record that is planned for it. If that delivery is the
-        // record's last attempt, the record would become a dead letter. If the plan has such a record, plan again
-        // without the freed capacity.
+        // The plan uses capacity that pending acknowledgements will free. But a member might leave as soon as its
+        // acknowledgement is confirmed, without processing the next record planned for it. A record on its last attempt
+        // would then become a dead letter. So if a member with pending acknowledgements would receive a last attempt,
+        // plan again without the freed capacity.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };
@@ -373,8 +378,8 @@ impl Coordinator {
         (next < end).then(|| (next, end - 1))
     }
 
-    /// Returns the ready members with their free capacity. The list begins with the member whose turn is next.
-    /// `released` says for each member how many of its records no longer count as held.
+    /// Returns the ready members with their free capacity, starting with the member whose turn is next. `released` maps
+    /// a member to the number of its held records to treat as already acknowledged.
     fn capacities(
         &self,
         is_ready: impl Fn(MemberId) -> bool,
@@ -431,7 +436,7 @@ impl Coordinator {
         assignments
     }
 
-    /// Delays the next attempt to store dead letters after a failed one.
+    /// Postpones new dead letters by `DEAD_LETTER_PAUSE`. Call it after storing dead letters has failed.
     pub(crate) fn delay_dead_letters(&mut self, now: Duration) {
         self.no_dead_letters_before = now + DEAD_LETTER_PAUSE;
     }
@@ -441,8 +446,8 @@ fn ack_timeout(group: &GroupState) -> Duration {
     Duration::from_millis(group.settings.ack_timeout_ms)
 }
 
-/// Selects the member that gets a record. The member `before` held the record last, so it is selected only if no other
-/// member has free capacity.
+/// Selects the member that receives a record, and reduces its entry in `capacities` by one. `before` is the member that
+/// held the record last. It is selected only if no other member has free capacity.
 fn next_member(capacities: &mut VecDeque<(MemberId, usize)>, before: Option<MemberId>) -> Option<MemberId> {
     let is_another = |(id, _): &(MemberId, usize)| Some(*id) != before;
     let at = capacities.iter().position(is_another).unwrap_or(0);

@@ -11,8 +11,8 @@ use super::{ids::MemberId, unsent::UnsentDeliveries};
 /// The member that held a record last, and why that delivery failed.
 type Failure = (MemberId, DeliveryFailure);
 
-/// The events and failed deliveries of a group during one leader's term. Each coordinator of the group hands them to
-/// the next one.
+/// The events and failed deliveries of a group during one leader's term. When a coordinator stops, the group's next
+/// coordinator continues the same `History`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     /// When the current coordinator started, counted from the start of the history.
@@ -72,7 +72,8 @@ impl History {
         self.record_event(now, kind, Some(member), failure.map(|(from, _)| from), offset);
     }
 
-    /// Takes over the failed deliveries of a coordinator that is stopping, so that the next coordinator knows them.
+    /// Adds the failed deliveries of a stopping coordinator to `inherited`, where the next coordinator can look them
+    /// up.
     pub(super) fn inherit_failures(&mut self, failed: BTreeMap<u64, Failure>) {
         self.inherited.extend(failed);
         while self.inherited.len() as u64 > GROUP_WINDOW {

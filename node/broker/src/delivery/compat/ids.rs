@@ -1,4 +1,4 @@
-//! How a coordinator names its members and their deliveries.
+//! The identifiers of a coordinator's members and their deliveries.
 
 /// Identifies a member within one coordinator.
 pub(crate) type MemberId = u64;

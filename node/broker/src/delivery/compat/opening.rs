@@ -15,8 +15,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// Maximum number of attempts that a member makes to set a group's settings while other members change them too. After the
-/// last attempt, the member accepts the current settings.
+/// How often a joining member tries to change a group's settings, if other members change them at the same time. After
+/// the last attempt, the member accepts the current settings.
 const MAX_SETTINGS_ATTEMPTS: usize = 3;
 
 /// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.

@@ -18,7 +18,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// Once the dead letters of a submission have this total size in bytes, the remaining ones wait for a later plan.
+/// Limits the total size of the dead letters in one submission, in bytes. Once it is reached, the remaining dead
+/// letters wait for a later plan.
 const DEAD_LETTER_BYTES: usize = 256 << 10;
 
 /// Writes the plans of one coordinator to the log.
@@ -79,8 +80,8 @@ impl Proposer {
             records.push(self.build_op_record(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // Add the `Deliver` action even if `offsets` is empty, which happens when the log has already counted all
-            // these attempts. The commit still proves that this node is the leader before the records are sent.
+            // Add the `Deliver` action even if `offsets` is empty because the log has already counted all these
+            // attempts. The commit is still needed: it proves that this node is the leader before the records are sent.
             let offsets = plan.uncounted_ranges();
             records.push(self.build_op_record(GroupAction::Deliver { offsets }));
         }
@@ -114,8 +115,8 @@ impl Proposer {
         self.stamper.group_op(&moment, self.key.0.clone(), op)
     }
 
-    /// Adds the plan's dead letters to `records`, except those whose records are deleted. Stops when their
-    /// bodies reach [`DEAD_LETTER_BYTES`]. Also stops if a record could not be read, and then returns `true`.
+    /// Adds the plan's dead letters to `records`. Skips a dead letter if its original record is deleted. Stops when the
+    /// bodies reach [`DEAD_LETTER_BYTES`]. If an original record cannot be read, stops and returns `true`.
     async fn add_dead_letters(&self, plan: &Plan, records: &mut Vec<Record>) -> bool {
         let (topic, group) = &self.key;
         let mut bytes = 0;

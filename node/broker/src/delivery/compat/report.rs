@@ -31,7 +31,8 @@ impl IdleHistories {
         }
     }
 
-    /// Returns the history for a coordinator that starts now.
+    /// Removes and returns the group's stored history, for a coordinator that starts now. Returns an empty history if
+    /// none is stored for `term`.
     pub(super) fn take(&mut self, key: &Key, term: u64) -> History {
         let Some(mut idle) = self.0.remove(key).filter(|idle| idle.term == term) else {
             return History::default();
@@ -96,8 +97,8 @@ pub(super) fn describe(
     })
 }
 
-/// Converts the times in `report` to cluster time. They are relative to the start of the group's history, which was
-/// `age` ago.
+/// Converts the times in `report` to cluster time. Before the call, they are relative to the start of the group's
+/// history. `age` is the time since that start.
 pub(super) fn to_cluster_time(report: &mut GroupReport, replica: &Replica, age: Duration) {
     let age_us = i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
     let began_ms = (replica.cluster_clock.moment().corrected_us - age_us) / 1_000;

@@ -34,8 +34,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// The pause between two checks of the log grows by this much for each active group on the node. This bounds the rate
-/// of checks over all groups.
+/// Each active group on the node adds this much to the pause between two checks of the log. So the total rate of checks
+/// stays bounded, however many groups are active.
 const PAUSE_PER_COORDINATOR: Duration = Duration::from_micros(20);
 /// Minimum pause between two checks of the log.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
@@ -59,8 +59,8 @@ pub(super) struct CoordinatorTask {
     had_members: bool,
 }
 
-/// The coordinator's state for one member. `skipped` is the `(first, last)` offset of deleted records that the member
-/// has not been told about yet.
+/// The coordinator's state for one member. `skipped` is the range `(first, last)` of deleted offsets that must still be
+/// reported to the member.
 struct MemberSlot {
     member: MemberChannel,
     skipped: Option<(u64, u64)>,
@@ -146,14 +146,14 @@ impl CoordinatorTask {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
-            // Do not end while a plan is being committed. The plan's result must first reach the group's history, which
-            // tells the next coordinator which records were never sent.
+            // Do not end while a plan is being committed. The plan's result must first be stored in the group's
+            // history, so that the next coordinator can see which records were never sent.
             if self.is_unused() && requests.is_empty() && in_flight.is_none() {
                 return None;
             }
             match self.check(in_flight.is_none()) {
-                // The switch to log format 3 has moved the group out of this coordinator's control, so the members must
-                // join again.
+                // The switch to log format 3 has converted the group, so this coordinator no longer serves it. Report
+                // `NotLeader`, which makes the members join again.
                 CheckOutcome::NoSuchGroup if replica.log_format.current() >= 3 => {
                     return Some(MembershipEnd::NotLeader);
                 }
@@ -238,8 +238,8 @@ impl CoordinatorTask {
         let Some(view) = self.proposer.view(&state) else {
             return CheckOutcome::NoSuchGroup;
         };
-        // Refresh the saved generation, which counts how often a topic of this name was deleted. The count returns to 0
-        // when the state forgets the deleted topic, so the saved value can be stale.
+        // Refresh the saved generation, which counts how often a topic of this name was deleted. The saved value can be
+        // too high, because the count is reset to 0 when the state drops its entry for the deleted topic.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.end_finished_deliveries(now, view);
         if !may_plan || now < self.retry_at {
@@ -370,8 +370,8 @@ impl CoordinatorTask {
         self.report_skips();
     }
 
-    /// Tells the members which records retention deleted. Must not run while a plan waits to be committed, because a
-    /// member's channel holds only one message, and the plan's records need that place.
+    /// Tells the members which records retention deleted. Do not call this while a plan waits to be committed. A
+    /// member's channel holds only one message, so a skip report would leave no space for the plan's records.
     fn report_skips(&mut self) {
         for slot in self.members.values_mut() {
             if slot.skipped.is_some() && slot.is_ready() {

@@ -1,8 +1,8 @@
-//! The deliveries that are counted in the log and have not reached a client's connection yet.
+//! The deliveries that are counted in the log but have not reached a client's connection yet.
 //!
-//! A member may leave after the log has counted a delivery attempt, but before the record is sent. The next member then
-//! gets the record with the same attempt number, so no attempt is lost. This is tracked only in the leader's memory, so
-//! after a change of leader, unsent attempts count too.
+//! A member can leave after the log has counted a delivery attempt, but before the record is sent. The next member then
+//! receives the record with the same attempt number, so the record loses no attempt. Only the leader's memory tracks
+//! this. After a change of leader, an unsent delivery therefore uses up an attempt.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Tests loaded jobs against a search filter, and extracts the passage in which a job contains the search text.
+//! Tests loaded jobs against a search filter, and extracts the text around each match.
 
 use wiber_protocol::{
     job::{JobFilter, JobMatch, JobStatus},
@@ -41,7 +41,8 @@ impl<'a> Matcher<'a> {
             .ended_ms
             .filter(|_| record.state == JobStatus::Dead)
             .or(record.enqueued_ms);
-        // Once the job's data is deleted, its key is unknown, and therefore its lane too.
+        // A job whose data is deleted matches no lane. The lane comes from the key, and the key was deleted with the
+        // data.
         let is_in_lane =
             |lane: &str| job.data.is_some() && lane_of(record.key.as_deref(), self.lane_parts) == lane;
         // Skip jobs without an id. They date from before log format 5, and their data has been deleted.
@@ -87,7 +88,8 @@ fn excerpt(field: &str, text: &[u8], start: usize, end: usize) -> JobMatch {
     let [before, found, after] =
         [first..start, start..end, end..last].map(|part| String::from_utf8_lossy(&text[part]));
     let mark = |is_cut| if is_cut { "…" } else { "" };
-    // Cutting out the context may have split a UTF-8 character, so trim replacement characters at both ends.
+    // The slices around the match can begin or end inside a UTF-8 character. That produces replacement characters, so
+    // trim them at both ends.
     JobMatch {
         field: field.to_owned(),
         before: [

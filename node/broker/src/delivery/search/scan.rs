@@ -97,8 +97,8 @@ impl Replica {
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Listed)
             .await?
             .pop();
-        // Check only the filter's fields, not its search text, because the job was found by its id. If the searched id
-        // belongs to a duplicate, the lookup returns the original job, and none of that job's texts contains the id.
+        // The job was found by its id, so check only the filter's fields and not its search text. The text check could
+        // wrongly fail: the id of a duplicate leads to the original job, which does not contain that id.
         let job = job.filter(|job| matcher.matches_fields(job));
         Ok(job.map(|job| {
             Box::new((

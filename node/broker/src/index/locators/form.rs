@@ -54,13 +54,14 @@ impl TopicHash {
 /// One record's row in a locator: the metadata that a reader needs in addition to the record's bytes.
 pub(crate) struct Row {
     pub offset: u64,
-    /// The position of the entry that currently holds the record, and of the record's bytes within that entry.
+    /// `place` is the position of the log entry that currently holds the record. `bytes` is the record's range within
+    /// that entry.
     pub place: FramePosition,
     pub bytes: Range<usize>,
     pub checksum: u32,
-    /// The record's final Lamport time minus the Lamport time encoded in the record.
+    /// The amount to add to the Lamport time encoded in the record to obtain its final Lamport time.
     pub lamport_gain: u64,
-    /// The entry to which the record was first written.
+    /// The log entry that originally held the record.
     pub origin: LogId,
     /// The position of the record's node in [`Locator::nodes`].
     pub node: usize,
@@ -71,8 +72,8 @@ pub(crate) struct Row {
 pub(crate) struct Locator {
     pub first_index: u64,
     pub last: FramePosition,
-    /// The hash of the log up to the entry `last`. It shows whether the locator file belongs to this log, and is also
-    /// the salt of all hashes in the file.
+    /// The hash of the log up to the entry `last`. Comparing it with the log's own hash detects a locator file from a
+    /// different log. It also salts all hashes in the file.
     pub log_hash: u64,
     pub nodes: Vec<Arc<str>>,
     pub file_bytes: u64,
@@ -124,8 +125,8 @@ impl Locator {
         })
     }
 
-    /// Returns some of a topic's rows from `offset` on, in order. They include the row of `offset` if the file has it.
-    /// The locator must not be empty.
+    /// Reads the bucket that `offset` hashes to, and returns the topic's rows at or after `offset`, sorted by offset.
+    /// The result includes the row of `offset` if the file has it. The locator must not be empty.
     pub(super) fn rows(
         &self,
         file: &dyn DiskFile,
@@ -146,8 +147,8 @@ impl Locator {
             }
         }
         rows.sort_by_key(|row| row.offset);
-        // Keep one row per offset. A record can have two: one for its original entry, and one for the copy that log
-        // cleaning made.
+        // Keep one row per offset. A record can have two rows: one for its original entry, and one for the copy that
+        // log cleaning made.
         rows.dedup_by_key(|row| row.offset);
         Ok(rows)
     }
@@ -206,7 +207,7 @@ impl LocatorDraft {
         }
     }
 
-    /// Returns the value of [`Row::node`] for a name.
+    /// Returns the position of `name` in the locator's list of nodes, for [`Row::node`]. Adds the name if it is new.
     pub(crate) fn node_number(&mut self, name: &Arc<str>) -> usize {
         let nodes = &mut self.locator.nodes;
         nodes.iter().position(|known| known == name).unwrap_or_else(|| {

@@ -1,5 +1,6 @@
-//! Random histories in log format 2. A node that restarts, loses index files or starts from a snapshot, at any step of
-//! cleaning, must have the state of a node that applied every entry, and every stored record must be in its log.
+//! Tests log cleaning with random histories in log format 2. At any step of cleaning, the node can restart, lose index
+//! files or start from a snapshot. Its state must still equal the state of a node that applied every entry, and every
+//! stored record must still be in its log.
 
 use parking_lot::RwLock;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -135,8 +136,8 @@ impl CleaningFixture {
         }
     }
 
-    /// Runs one step of log cleaning, as a newly elected leader would. A publish is committed between planning the step
-    /// and committing it.
+    /// Runs one step of log cleaning, as a newly elected leader would. After the step is planned and before it is
+    /// committed, a publish is committed.
     fn clean(&mut self) {
         let mut survey = UsageSurvey::new(&self.node.state);
         while survey.step(&self.node.state) {}
@@ -173,8 +174,8 @@ impl CleaningFixture {
         }
     }
 
-    /// Replaces the node with a fresh one that installs the old node's snapshot, copies its log, and restarts in
-    /// between.
+    /// Replaces the node with a fresh node. The fresh node installs the old node's snapshot and then copies the log,
+    /// restarting at random points during the copy.
     fn replace_node(&mut self) {
         let Some(snapshot) = self.node.index.snapshot().unwrap() else {
             return;
@@ -197,9 +198,9 @@ impl CleaningFixture {
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
         assert!(state.is_readable());
-        // Compare the states only after saving each as a snapshot and restoring it. This removes a harmless difference:
-        // a running node remembers until the next cut where cleaning had copied records that are now deleted, while a
-        // restarted node does not.
+        // Save each state as a snapshot and restore it before comparing. This removes a harmless difference. A running
+        // node still stores, until the next cut, where cleaning had copied records that are now deleted. A restarted
+        // node has dropped that information.
         let content = |state: &State| {
             State::restore(LIMITS, state.snapshot(), [])
                 .unwrap()

@@ -19,7 +19,7 @@ fn the_error_names_the_file_that_cannot_be_opened() {
     let error = open_error(&file, Arc::new(RealDisk::new()), &node.log);
     assert!(error.contains(&file.display().to_string()), "{error}");
 
-    // The index cannot be opened because a directory has the name of an index file.
+    // Create a directory where an index file should be, so that opening the index fails.
     for name in ["cut", "00000000000000000000.part"] {
         let dir = folder.path().join(format!("with-{name}"));
         std::fs::create_dir_all(dir.join(name)).expect("the directory is created");

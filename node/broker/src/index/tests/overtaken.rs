@@ -17,7 +17,8 @@ fn with_outdated_segment() -> (Node, Model, Arc<SealedSegment>) {
     let Some(IndexFileJob::Save(held)) = node.state.index.jobs().1.cloned() else {
         panic!("the second segment should be unsaved");
     };
-    // `ahead` publishes so many messages that it forgets the ids in both segments. Only then does it take the snapshot.
+    // Before `ahead` writes its snapshot, publish so many messages that the ids of the first two segments leave the
+    // dedup window.
     while model.state.index.segments().count() < 6 {
         let id = u8::try_from(model.next_index).expect("less than 256 entries");
         ahead.commit(&model.publish(&[(0, id, 0), (1, id, 1)]));

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Returns a node with a snapshot and two saved segments. `max_spare_bytes` decides whether the snapshot's spare copy
-/// is in memory or in a file.
+/// Returns a node with a snapshot and two saved segments. The snapshot's spare copy is stored in a file if it exceeds
+/// `max_spare_bytes`, and otherwise in memory.
 fn node_with_snapshot(max_spare_bytes: usize) -> (Node, Model) {
     let (mut node, mut model) = with_saved_segments(4);
     Arc::get_mut(&mut node.index)

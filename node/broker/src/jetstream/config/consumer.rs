@@ -20,7 +20,7 @@ use crate::jetstream::{
 };
 
 const INVALID_CONFIG_CODES: (u16, u16) = (400, 10012);
-/// The `max_ack_pending` of a consumer without a limit of its own.
+/// The limit on unacknowledged messages that applies if a consumer's `max_ack_pending` is not positive.
 const MAX_ACK_PENDING: u64 = 65_536;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ pub struct ConsumerConfig {
     pub max_batch: i64,
     pub max_expires: i64,
     pub max_bytes: i64,
-    /// The subject to which a push consumer delivers. Empty for a pull consumer.
+    /// The subject that a push consumer sends its messages to. Empty for a pull consumer.
     pub deliver_subject: String,
     pub deliver_group: String,
     pub flow_control: bool,
@@ -108,8 +108,8 @@ impl ConsumerConfig {
         !self.deliver_subject.is_empty()
     }
 
-    /// Returns whether the consumer lives only in the memory of one node. NATS clients use these settings for ordered
-    /// consumers and watchers, and recreate such a consumer if it is lost.
+    /// Returns whether the consumer exists only in the memory of one node. NATS clients create such consumers as
+    /// ordered consumers and watchers. Losing one is harmless, because the client recreates it.
     pub fn is_local(&self) -> bool {
         self.ack_policy == AckPolicy::None
             && self.mem_storage
@@ -121,8 +121,8 @@ impl ConsumerConfig {
         self.sample_freq.trim_end_matches('%').parse().ok()
     }
 
-    /// Returns whether the messages from before the consumer's creation are delivered at the pace at which they were
-    /// published.
+    /// Returns whether the consumer replays old messages with the same time gaps as when they were published. This
+    /// applies to the messages from before the consumer's creation.
     pub fn replays_at_original_pace(&self) -> bool {
         self.replay_policy == ReplayPolicy::Original
     }
@@ -140,12 +140,13 @@ impl ConsumerConfig {
         self.opt_start_time.as_ref().map(|time| time.us)
     }
 
-    /// Returns how long the consumer stays paused after the cluster time `now_us`.
+    /// Returns the time from `now_us` (cluster time) until the consumer's pause ends. Returns `None` if it is not
+    /// paused.
     pub fn pause_left(&self, now_us: i64) -> Option<Duration> {
         positive_limit(self.pause_until.as_ref()?.us.saturating_sub(now_us)).map(Duration::from_micros)
     }
 
-    /// Returns the settings that Wiber reads from the metadata, and whether the consumer has dead letters.
+    /// Parses the `wiber.*` keys of the metadata. Returns `(group settings, whether the consumer has dead letters)`.
     pub fn rules(&self) -> Result<(GroupPolicy, bool), ApiError> {
         let (mut settings, mut dead_letters, mut needs_letters) = (GroupPolicy::DEFAULT, None, false);
         for (key, value) in self.metadata.iter().filter(|(key, _)| key.starts_with("wiber.")) {

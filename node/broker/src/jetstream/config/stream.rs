@@ -15,8 +15,8 @@ use wiber_state::WindowLimits;
 
 use super::{SECOND_NS, is_default, parse_pattern, positive_limit, positive_ns_to_ms, transform::Transform};
 
-/// A metadata key. Setting it to `cluster` makes a stream from an earlier release measure its messages' ages by cluster
-/// time.
+/// A key in a stream's metadata. If it is set to `cluster`, a stream that an earlier release created measures the ages
+/// of its messages by cluster time.
 const CLOCK_METADATA_KEY: &str = "wiber.clock";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ struct Mapping {
     headers_only: bool,
 }
 
-/// The defaults and the highest values for the stream's consumers.
+/// Settings that a stream imposes on its consumers. Each value is both the default and the maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ConsumerLimits {
@@ -128,8 +128,8 @@ impl StreamConfig {
         super::parse_stored(&definition.config)
     }
 
-    /// Returns this stream configuration, updated from the current `settings` of its topic. The two can differ, because
-    /// clients that do not use NATS can change the topic too.
+    /// Returns this stream configuration, updated from the current `settings` of its topic. The configuration can be
+    /// outdated, because non-NATS clients can change the topic's settings directly.
     pub(crate) fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
         let max_age = match settings.max_age_ms {
@@ -206,7 +206,7 @@ impl StreamConfig {
     }
 
     /// Builds the operation that stores this configuration. `replaces` is the stream's current revision, or 0 for a new
-    /// stream. `is_open` says whether log format 3 may be used. If so, a new stream with `max_age` measures ages by
+    /// stream. `is_open` is true if the cluster can use log format 3. A new stream with `max_age` then measures ages by
     /// cluster time.
     pub(crate) fn define_op(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];

@@ -23,8 +23,8 @@ enum Part {
     /// The subject from this position on.
     Rest(usize),
     Wildcard(usize),
-    /// `(partition count, positions)`: the hash of the parts at those positions, modulo the count. An empty list hashes
-    /// the whole subject.
+    /// `(partition count, positions)`: hashes the subject's parts at those positions, and outputs the hash modulo the
+    /// count. With no positions, the whole subject is hashed.
     Partition(u32, Vec<usize>),
     Random(u32),
     /// `(position, separator)`: the part at that position, with each separator replaced by a dot.
@@ -111,7 +111,7 @@ impl Transform {
                     .iter()
                     .map(|at| words[*at])
                     .chain(positions.is_empty().then_some(subject));
-                // Hash with FNV-1a, as `nats-server` does, so that subjects keep the partitions that it gave them.
+                // Hash with FNV-1a, so that each subject maps to the same partition as in `nats-server`.
                 let hash = hashed.flat_map(str::bytes).fold(0x811c_9dc5_u32, |hash, byte| {
                     (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
                 });

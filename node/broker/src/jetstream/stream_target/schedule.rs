@@ -72,7 +72,7 @@ pub(crate) fn set_first_run(draft: &mut MessageDraft<'_>, now_us: i64) {
 }
 
 impl StreamTarget {
-    /// Validates the headers with which a message creates or cancels a schedule.
+    /// Validates the headers that create or cancel a schedule.
     pub(crate) fn read_schedule(
         &self,
         draft: &mut MessageDraft<'_>,
@@ -149,8 +149,8 @@ impl StreamTarget {
     }
 }
 
-/// Builds the message for the run of `schedule` that was due at `due_us`. The body and the ordinary headers come from
-/// `content`.
+/// Builds the message that one run of `schedule` publishes. `due_us` is the time when that run was due. The body and
+/// the ordinary headers are copied from `content`.
 pub(crate) fn build_scheduled_message(
     schedule: &MessageDraft<'_>,
     content: &Record,

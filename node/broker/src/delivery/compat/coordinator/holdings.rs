@@ -9,8 +9,8 @@ use super::{Coordinator, History};
 use crate::delivery::compat::ids::MemberId;
 
 impl Coordinator {
-    /// Consumes the coordinator and returns its history of events and failed deliveries, which the group's next
-    /// coordinator continues.
+    /// Consumes the coordinator and returns its events and failed deliveries, so that the group's next coordinator can
+    /// add to them.
     pub(in crate::delivery::compat) fn into_history(mut self) -> History {
         self.history.inherit_failures(self.failed);
         self.history

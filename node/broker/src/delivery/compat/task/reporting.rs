@@ -33,8 +33,8 @@ pub(super) fn record_leave(
 }
 
 impl CoordinatorTask {
-    /// Adds the stored dead letters to the group's history. `outcomes` ends with one outcome for each of `offsets`,
-    /// which says whether that record's dead letter was stored.
+    /// Adds the stored dead letters to the group's history. The last items of `outcomes` correspond to `offsets`. Each
+    /// says whether the dead letter for that offset was stored.
     pub(super) fn record_dead_letters(
         &mut self,
         now: Duration,

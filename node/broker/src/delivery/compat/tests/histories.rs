@@ -14,11 +14,11 @@ enum RandomEvent {
     Ack(usize),
     Nack(usize),
     Wait(u64),
-    /// Plans the next deliveries, then commits the plan. If a number is given, a member acknowledges a record between
-    /// these two steps.
+    /// Plans the next deliveries, then commits the plan. With `Some`, a member acknowledges a record between the two
+    /// steps.
     Round(Option<usize>),
-    /// Replaces the coordinator, as after a change of leader. The new one does not know which member holds which
-    /// record.
+    /// Replaces the coordinator, as a change of leader would. The new coordinator does not know which member holds
+    /// which record.
     NewLeader,
     Purge(u64),
 }
@@ -41,7 +41,7 @@ fn random_event() -> impl Strategy<Value = RandomEvent> {
 #[derive(Default)]
 struct DeliveryModel {
     members: BTreeMap<MemberId, usize>,
-    /// For each offset, the number of the newest delivery attempt, and the member that holds the record, if any.
+    /// Maps each offset to `(number of its newest delivery attempt, member that holds it now)`.
     last: BTreeMap<u64, (u32, Option<MemberId>)>,
 }
 

@@ -53,7 +53,7 @@ fn a_record_in_its_last_attempt_becomes_a_dead_letter_after_the_timeout() {
     assert_eq!(case.core.next_deadline(case.now), None);
 }
 
-/// The timeout for an earlier leader's deliveries starts when this node becomes the leader. The coordinator may be
+/// The timeout for an earlier leader's deliveries starts when this node becomes the leader, even if the coordinator is
 /// created later.
 #[test]
 fn the_timeout_counts_from_the_start_of_leadership() {

@@ -16,8 +16,8 @@ use crate::jetstream::{
     times::duration_text,
 };
 
-/// The highest `max_waiting` and `max_ack_pending` that a consumer may set. `MAX_WAITING` equals a node's total limit
-/// of waiting pulls. `MAX_ACK_PENDING` equals the cluster's total limit of pending messages.
+/// The upper bounds for a consumer's `max_waiting` and `max_ack_pending`. `MAX_WAITING` equals a node's total limit of
+/// waiting pulls. `MAX_ACK_PENDING` equals the cluster's total limit of pending messages.
 const MAX_WAITING: i64 = 100_000;
 const MAX_ACK_PENDING: i64 = 1_000_000;
 const MAX_FILTERS: usize = 256;
@@ -211,8 +211,8 @@ impl ConsumerConfig {
             "consumer in push mode can not set max waiting",
         )?;
         // A consumer without acknowledgements must not set `max_ack_pending`. But allow a value that equals the
-        // stream's limit, because such a consumer, for example a bucket's watcher, inherits that value without asking
-        // for it.
+        // stream's limit. A consumer such as a bucket's watcher inherits that value from the stream, although its
+        // client never set it.
         let has_own_limit =
             self.max_ack_pending > 0 && self.max_ack_pending != stream.consumer_limits.max_ack_pending;
         require(
