@@ -37,11 +37,11 @@ impl Client {
         Ok(client)
     }
 
-    /// Like [`Self::new`], with the TLS settings and the credentials of `connector`. The TLS handshake and the login each
-    /// add [`ClientOptions::connect_timeout`] to the time for opening a connection.
+    /// Like [`Self::new`], with the TLS settings and the credentials of `connector`. The TLS handshake and the login
+    /// each extend the timeout for opening a connection by [`ClientOptions::connect_timeout`].
     ///
-    /// A call fails at once with `Rejected` if the user lacks a right, or if password or certificate fail at all nodes
-    /// that can be reached. For subscriptions, see [`crate::Subscription::denial`].
+    /// A call fails at once with `Rejected` if the user lacks an access right, or if the password or certificate check
+    /// fails at every reachable node. For subscriptions, see [`crate::Subscription::denial`].
     ///
     /// # Panics
     /// Like [`Self::new`].

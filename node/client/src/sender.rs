@@ -45,7 +45,8 @@ impl Sender {
             self.unsent.advance(count);
         }
         if self.unsent.is_empty() {
-            // Flush, because TLS buffers the bytes that a full socket did not take until the next write or flush.
+            // If the socket is full, TLS buffers the remaining bytes. Flush, or they would stay unsent until the next
+            // write.
             self.outgoing.flush().await.map_err(ConnectionError::Send)?;
             self.is_flushed = true;
         }

@@ -1,5 +1,5 @@
-//! Keeps idle connections for reuse by slow commands. Such a command, like a pull, needs its own connection, because it
-//! would delay every command behind it.
+//! Keeps idle connections so that slow commands can reuse them. A slow command, such as a pull, needs its own
+//! connection. On a shared connection it would delay every later command.
 
 use std::{
     any::Any,
@@ -7,11 +7,11 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Maximum number of idle connections to one node. A further one replaces the oldest.
+/// Maximum number of idle connections to one node. At the limit, a new idle connection replaces the oldest.
 const MAX_SPARE: usize = 32;
 
-/// The idle connections to one node. They are stored as `dyn Any`, because the connection type in turn refers to the
-/// node.
+/// The idle connections to one node. They are stored as `dyn Any` to avoid a cycle of types: the connection type refers
+/// to the node.
 #[derive(Default)]
 pub(crate) struct IdleConnections(Mutex<Vec<Box<dyn Any + Send>>>);
 

@@ -90,23 +90,23 @@ impl Subscribe {
         self
     }
 
-    /// Begins with the current value of each key, then reports [`Detailed::Live`], and then delivers every record. Use
-    /// [`Subscription::next_detailed`], and apply each record to your copy of the table: after a failover, a key may come
-    /// again or end before the table is complete.
+    /// Delivers the current value of each key, then reports [`Detailed::Live`], and then delivers every new record.
+    /// Read with [`Subscription::next_detailed`], and apply each record to your copy of the table. After a failover, a
+    /// key can be delivered again or deleted before the table is complete.
     ///
-    /// Needs a single topic. With [`SubscribeStart::From`], it begins with the keys that changed from this offset on. Other
-    /// starts and [`Self::order`] are not allowed.
+    /// Needs a single topic. With [`SubscribeStart::From`], the table contains only the keys that changed at or after
+    /// that offset. Other start positions and [`Self::order`] are not allowed.
     #[must_use]
     pub fn table(mut self) -> Self {
         self.table = true;
         self
     }
 
-    /// Delivers only the records with this key, including tombstones. Needs a single topic. With [`Self::table`], it begins
-    /// with the key's current value.
+    /// Delivers only the records with this key, including tombstones. Needs a single topic. With [`Self::table`], the
+    /// subscription begins with the key's current value.
     ///
-    /// Other records cost the subscription nothing. After a lost connection, [`SubscriptionEvent::Skipped`] reports deleted
-    /// records, which may all have had other keys.
+    /// Records with other keys cost the subscription nothing. After a lost connection, [`SubscriptionEvent::Skipped`]
+    /// reports deleted records even if none of them had this key.
     #[must_use]
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.keys = Some(Ok(Keys::One(key.into())));
@@ -120,9 +120,11 @@ impl Subscribe {
         self
     }
 
-    /// Makes a pattern also report unread records that a purge, the deletion of a topic or a topic's own limits have removed.
-    /// The event is a [`SubscriptionEvent::Skipped`] whose `from` and `to` are the same Lamport time: some later records may be
-    /// missing, and all others follow. Nodes before 0.4.0 do not report this. A single topic always reports its losses.
+    /// Makes a pattern subscription also report unread records that were removed by a purge, a topic deletion or a
+    /// topic's own limits. The report is a [`SubscriptionEvent::Skipped`] with the same Lamport time in `from` and
+    /// `to`. Some records after that time can be missing, and the rest are still delivered.
+    ///
+    /// Nodes before 0.4.0 do not send this report. A subscription to a single topic always reports its losses.
     #[must_use]
     pub fn deletions(mut self) -> Self {
         self.deletions = true;
@@ -167,7 +169,7 @@ pub enum SubscriptionEvent {
     ConnectedAfter {
         /// The id of the connected node.
         node: String,
-        /// The Lamport time after which the delivery starts.
+        /// Delivery starts after this Lamport time.
         logical_time: u64,
     },
     /// The next record of the subscription.
@@ -180,15 +182,14 @@ pub enum SubscriptionEvent {
     /// Retention deleted records before the subscription received them. `from` and `to` are offsets for a topic, and
     /// Lamport times for a pattern.
     ///
-    /// Also reports that the cluster was replaced or that the topic began at offset 1 again; see
+    /// This event also reports a restart: the cluster was replaced, or the topic's offsets started at 1 again. See
     /// [`Subscription::restart`].
     Skipped {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
         /// subscription had no position yet, or after a [`Restart`].
         from: Option<u64>,
-        /// The position after the gap, where the subscription continues. A subscription to a pattern may still get
-        /// records from before this position first: topics with their own settings can keep records longer than the
-        /// cluster's retention.
+        /// The subscription continues at this position, after the gap. A pattern subscription can still deliver some
+        /// older records first, because a topic with its own settings can keep records beyond the cluster's retention.
         to: u64,
     },
     /// The connection was lost or could not be opened, or another node has newer records. The subscription reconnects by
@@ -245,18 +246,21 @@ impl Subscription {
         })
     }
 
-    /// Returns why the subscription is denied: the last attempt lacked an access right, the node is too old, or the
-    /// password or certificate failed at all reachable nodes. Check this after [`SubscriptionEvent::Disconnected`]. The
-    /// subscription keeps trying until it is dropped, but succeeds only after an operator has changed the nodes.
+    /// Returns why the last attempt to subscribe was denied: the user lacks an access right, the node is too old, or
+    /// the password or certificate check failed at every reachable node. Call this after
+    /// [`SubscriptionEvent::Disconnected`].
+    ///
+    /// The subscription retries until it is dropped, but cannot succeed until an operator fixes the cause on the nodes.
     pub fn denial(&self) -> Option<String> {
         self.denial.borrow().clone()
     }
 
-    /// Returns the cause if the last event was a [`SubscriptionEvent::Skipped`] that reports a restart. Earlier positions
-    /// are then invalid, and records that you received may no longer exist.
+    /// Returns the cause of the restart, if the last event was a [`SubscriptionEvent::Skipped`] that reports a restart.
+    /// Earlier positions are then invalid, and records that you received might no longer exist.
     ///
-    /// A topic that began again is delivered from its start. A new cluster delivers the records that the subscription has
-    /// not received. With [`Subscribe::table`], clear your copy of the table: all values come again.
+    /// If the topic's offsets started at 1 again, the subscription delivers the topic from its start. If the cluster
+    /// was replaced, the subscription delivers the records that it has not received yet. With [`Subscribe::table`],
+    /// clear your copy of the table, because all values are delivered again.
     pub fn restart(&self) -> Option<&Restart> {
         self.restart.as_ref()
     }

@@ -27,8 +27,8 @@ use crate::{
 /// connection. Beyond this number, another connection is opened.
 const TAILS_PER_TRUNK: usize = 1_000;
 
-/// The first and the next offset of a topic at one moment, with the cluster and the topic creation for which they are
-/// valid.
+/// A topic's first and next offset at one moment. The offsets are valid only in `cluster`, and only until the topic is
+/// recreated, which changes `origin`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicEnd {
     /// The first offset that is not deleted.
@@ -52,18 +52,19 @@ pub enum EndError {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum TailEvent {
-    /// `node` delivers from `next_offset` on. Earlier records that the tail has not received are deleted.
+    /// The tail is connected to `node`, which delivers records from `next_offset` on. If the tail has missed earlier
+    /// records, those records have been deleted.
     Connected {
         node: Arc<str>,
         next_offset: u64,
-        /// The index of a log entry up to which the topic was certainly not deleted and created again.
+        /// A log index. Up to this index, the topic is known not to have been recreated.
         log_index: u64,
     },
     Record(Box<RecordDetails>),
     /// The connection was lost for this reason. The tail reconnects by itself.
     Disconnected(Arc<str>),
-    /// The tail has ended, and no event follows. The value is the restart that ended it, or `None` if the node refused
-    /// the tail. To learn the reason for a refusal, use an ordinary subscription.
+    /// The tail has ended, and no event follows. Contains the restart that ended the tail, or `None` if the node
+    /// refused the tail. To learn why the node refused, open an ordinary subscription.
     Ended(Option<Restart>),
 }
 
@@ -104,13 +105,13 @@ impl Tails {
         }
     }
 
-    /// Returns the id of the client's cluster, once a node has named it.
+    /// Returns the id of the client's cluster, or `None` until a node has reported it.
     pub fn cluster(&self) -> Option<Arc<str>> {
         self.client.dialer.cluster()
     }
 
-    /// Returns where a subscription to the new records of `topic` would start. If a majority answers in time, this position
-    /// is after every record that was acknowledged before the call.
+    /// Returns the end of `topic`: the offset where a subscription to new records would start. If a majority of the
+    /// nodes answers in time, every record acknowledged before this call is below that offset.
     pub async fn end_of(&self, topic: &str) -> Result<TopicEnd, EndError> {
         check_topic(topic).map_err(|error| EndError::Refused(error.to_string()))?;
         let dropped = || EndError::Unavailable(ConnectionError::ClientDropped.to_string());
@@ -120,8 +121,8 @@ impl Tails {
         answered.await.map_err(|_| dropped())?
     }
 
-    /// Reads a page. Also returns the answering node's cluster and the topic's origin there, unless the node is too old to
-    /// report them.
+    /// Reads a page. Also returns the answering node's cluster id and its `ORIGIN` answer for the topic, unless the
+    /// node is too old to report them.
     pub async fn page(
         &self,
         read: &Read,
@@ -131,8 +132,11 @@ impl Tails {
         Ok((page, source.cluster.zip(origin)))
     }
 
-    /// Follows `topic` from `end` on, and passes its events to `tell`. New tails are spread over the nodes round-robin.
-    /// `tell` must not block, because that would delay other tails. An earlier tail of the same topic may end.
+    /// Follows `topic` from `end` on, and passes its events to `tell`. `tell` must not block, because that would delay
+    /// other tails.
+    ///
+    /// New tails are spread over the nodes round-robin. If the chosen connection already has a tail for `topic`, the
+    /// older tail ends.
     pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
         let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, id) = (self.client.next_node_after(trunks.last_node), trunks.last_id + 1);

@@ -25,7 +25,8 @@ pub struct TopicChange {
 }
 
 impl TopicChange {
-    /// Creates a change that gets a new id each time it is passed to the client. `op` is a [`TopicOp`] or a [`TopicAction`].
+    /// Creates a change without a fixed id: the client generates a new id for each call. `op` is a [`TopicOp`] or a
+    /// [`TopicAction`].
     pub fn new(topic: impl Into<String>, op: impl Into<TopicAction>) -> Self {
         Self {
             topic: topic.into(),
@@ -36,15 +37,16 @@ impl TopicChange {
         }
     }
 
-    /// Sets the id, like [`crate::Publish::id`]. A repeat with the same id changes nothing and gets the first result.
+    /// Sets the id, like [`crate::Publish::id`]. Repeating the change with the same id has no effect and returns the
+    /// original result.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
         self
     }
 
-    /// Makes a cancellation fail for another user's job, even if this client's user may manage the queue. A node before
-    /// version 0.4.0 cancels the job regardless.
+    /// If `only_own` is true, cancelling another user's job fails, even if this client's user has the right to manage
+    /// the queue. Nodes before 0.4.0 cancel the job regardless.
     #[must_use]
     pub fn only_own(mut self, only_own: bool) -> Self {
         self.only_own = only_own && matches!(self.op, TopicAction::Cancel { .. });
@@ -86,13 +88,15 @@ pub enum TopicError {
     /// The id was already used for another change to this topic.
     #[error("id_conflict: the id was used for another change; choose a new one")]
     IdConflict,
-    /// The cluster has forgotten whether it made a change with this id. This call changed nothing.
+    /// The id has expired, so the cluster no longer knows whether it already applied this change. This call changed
+    /// nothing.
     #[error("id_expired: the id is too old to tell whether the change was made; check the topic")]
     IdExpired,
     /// The request is invalid, access was denied, or the node's release is too old.
     #[error("{0}")]
     Rejected(String),
-    /// The change may have been made, or may still be made. It is safe to repeat it with the same id.
+    /// The outcome is unknown: the change might have been applied, or might be applied later. It is safe to retry with
+    /// the same id.
     #[error("it is not known whether the topic was changed: {0}")]
     Unknown(String),
     /// The deadline passed, and the topic was certainly not changed.
@@ -126,8 +130,8 @@ impl Client {
             .await
     }
 
-    /// Deletes the records below the offset `before` that have this `key`, and returns their number. `None` stands for
-    /// all offsets or all keys.
+    /// Deletes the records that have this `key` and an offset below `before`. Returns how many were deleted. If
+    /// `before` or `key` is `None`, that filter is not applied.
     pub async fn purge_topic(
         &self,
         topic: &str,
@@ -206,8 +210,8 @@ impl Inner {
             Some(Reply::Refused { .. }) => TopicError::Rejected(explain_answer(line)),
             _ => return self.judge_failure(line),
         };
-        // If an earlier attempt got no definite answer, report the outcome as unknown. That attempt may arrive late,
-        // and take effect because the cause of this refusal is gone by then.
+        // If an earlier attempt got no definite answer, report the outcome as unknown. That attempt can still reach the
+        // node later, and succeed if the cause of this refusal is gone by then.
         Outcome::Done(Err(if may_be_made {
             TopicError::Unknown(error.to_string())
         } else {

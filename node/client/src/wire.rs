@@ -27,7 +27,8 @@ use crate::{
 };
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// A shared connection notices a dead node by itself, so its readers wait this many times longer before a `PING`.
+/// On a shared connection, a reader waits this many times the usual keepalive before it sends a `PING`. The shared
+/// connection already detects a dead node.
 pub(crate) const SHARED_KEEPALIVE_FACTOR: u32 = 15;
 
 /// A connection that receives lines, sends commands, and detects a dead node.
@@ -49,8 +50,7 @@ pub(crate) struct Wire {
     /// another one.
     pub(crate) puller: Option<std::sync::Arc<wiber_protocol::job::WorkerInfo>>,
     keepalive: Duration,
-    /// Since when the client has been waiting for data or, after a `PING`, for its answer. `None` after data has
-    /// arrived.
+    /// When the client started waiting for data, or for the answer to its `PING`. Reset to `None` when data arrives.
     silent_since: Option<Instant>,
     /// Whether a `PING` was sent and not yet answered.
     asked: bool,
@@ -70,7 +70,7 @@ impl Wire {
             (incoming, outgoing, is_shared) = client.outside.connect_reader(&node.spec).await?;
             Ok((incoming, outgoing))
         });
-        // Boxing keeps the handshake from enlarging the future of every waiting reader.
+        // Box the handshake's future. Otherwise it would enlarge the future of every waiting reader.
         let opened = Box::pin(client.dialer.open_with(connecting, &node.spec, used)).await;
         let OpenedConnection {
             incoming,
@@ -120,7 +120,7 @@ impl Wire {
         self.queue_with(|line| command.write(line))
     }
 
-    /// Like [`Self::queue`], for the line that `write` makes.
+    /// Like [`Self::queue`], but `write` writes the line into the buffer.
     pub(crate) fn queue_with(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), crate::LineError>,
@@ -176,8 +176,7 @@ impl Wire {
 
     /// Waits for the next line. Cancel safe.
     ///
-    /// Sends a `PING` if no data arrives for the time `keepalive`. Returns an error if no data arrives for the same
-    /// time again.
+    /// After `keepalive` without data, sends a `PING`. After a second `keepalive` without data, returns an error.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
         let keepalive = self.keepalive;
         loop {

@@ -1,7 +1,7 @@
 //! Finds the commit that a program is built from.
 //!
-//! Only the `main.rs` of a program calls the macro. A build script would make cargo compile the program's library again
-//! after every commit.
+//! Call the macro only from a program's `main.rs`, so that a new commit does not recompile the program's library. A
+//! build script would recompile the library after every commit.
 
 use std::{
     fs,
@@ -16,7 +16,7 @@ const COMMIT_HASH_DIGITS: usize = 8;
 /// `git archive` writes the commit into this file.
 const ARCHIVED_COMMIT: &str = "node/commit/archived";
 
-/// Expands to the start of the commit's hash, or to `"unknown"` if the source is neither a clone nor made by
+/// Expands to the first digits of the commit hash. Expands to `"unknown"` unless the source is a git clone or came from
 /// `git archive`. Uncommitted changes do not alter the result.
 ///
 /// # Panics
@@ -47,8 +47,8 @@ fn commit_of(root: &Path) -> Option<String> {
         let digits = hash.get(..COMMIT_HASH_DIGITS)?;
         (digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| digits.to_owned())
     };
-    // Fall back to reading git's files, because `cargo install --git` works without the program `git`. Its clones keep
-    // the branch in a file.
+    // Fall back to reading the files in `.git`, because `cargo install --git` works even if `git` is not installed. In
+    // cargo's clones, the branch has its own file.
     let without_git = || {
         let head = read(".git/HEAD")?;
         match head.trim_end().strip_prefix("ref: ") {

@@ -22,7 +22,8 @@ fn make_commit(folder: &Path) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Returns a repository with the files that this workspace has for `git archive`.
+/// Creates a git repository that contains this workspace's setup for `git archive`: `node/commit/archived` and its
+/// `.gitattributes`.
 fn repository() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();

@@ -32,8 +32,8 @@ pub trait AtomicFiles: Send + Sync {
 
 pub const TEMPORARY_EXTENSION: &str = "tmp";
 
-/// The disk space that is reserved for one replacement, in bytes. This is a whole block, because btrfs stores smaller
-/// files in its metadata, where they cannot be overwritten on a full disk.
+/// The disk space reserved for one replacement, in bytes. It is a whole block, because btrfs stores a smaller file in
+/// its metadata and cannot overwrite that file on a full disk.
 const RESERVED_BYTES: usize = 4096;
 
 /// Atomic files on the given disk.
@@ -80,7 +80,7 @@ impl AtomicFiles for OsFiles {
     }
 }
 
-/// Returns the whole file as the disk has it, without the page cache, or `None` if it does not exist.
+/// Reads the whole file from the disk, bypassing the page cache. Returns `None` if the file does not exist.
 pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     match disk
         .open(path)
@@ -95,8 +95,8 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Whether a replacement creates its temporary file or uses the reserved one.
 #[derive(Clone, Copy)]
 pub enum TemporaryFileMode {
-    /// Create a new temporary file. If an old temporary file exists, delete it instead of overwriting it: after a power
-    /// failure during a rename, its name and the real name may refer to the same file.
+    /// Create a new temporary file, after deleting any old one. Overwriting the old one is unsafe: after a power
+    /// failure during a rename, the temporary name and the real name can refer to the same file.
     Anew,
     /// Overwrite the temporary file that [`AtomicFiles::reserve_space`] created. Keep it after an error, so that its
     /// disk space stays reserved.
@@ -178,7 +178,8 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
         .map_err(|e| error_with_path(folder, "cannot sync", &e))
 }
 
-/// Returns whether the cause of an I/O error is a full disk or an exhausted quota. A later attempt may then succeed.
+/// Returns whether an I/O error was caused by a full disk or an exhausted quota. A retry can succeed once space is
+/// freed.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -234,7 +235,7 @@ mod tests {
         assert_eq!(files.read(path).unwrap().as_deref(), Some(&b"second"[..]));
     }
 
-    /// After a power failure during a rename, both names may refer to the same file.
+    /// After a power failure during a rename, the temporary name and the real name can refer to the same file.
     #[test]
     fn a_temporary_file_that_is_a_second_name_of_the_file_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();

@@ -101,7 +101,7 @@ impl Header {
     }
 }
 
-/// The checksum and the length of the file up to some point.
+/// The checksum and the length of the bytes read or written so far.
 #[derive(Clone, Copy, Default)]
 struct RunningChecksum {
     crc: u32,
@@ -170,8 +170,7 @@ fn put_entries<'a>(out: &mut BytesMut, entries: impl Iterator<Item = &'a Bytes>)
     }
 }
 
-/// Reads a backup from its beginning to its end. The backup is known to be whole only when [`Self::next_entry`] has
-/// returned `None`.
+/// Reads a backup sequentially. Do not treat the backup as complete until [`Self::next_entry`] has returned `None`.
 pub struct Reader<R> {
     input: R,
     sum: RunningChecksum,
@@ -180,10 +179,10 @@ pub struct Reader<R> {
     pub snapshot: Bytes,
     /// The log format that the snapshot needs.
     pub log_format: u32,
-    /// The position of the last entry that was read, or of the retention cut.
+    /// The position of the last entry read. Before the first entry is read, this is the position of the retention cut.
     pub last: Option<LogId>,
-    /// The index of the last log entry that a restore cannot do without. The entries up to it contain the copies of the
-    /// records that the snapshot refers to.
+    /// A restore needs at least the log entries up to this index. They contain the record copies that the snapshot
+    /// refers to.
     pub needed_index: u64,
 }
 
@@ -274,7 +273,8 @@ pub fn check(path: &Path) -> Result<Header, BackupError> {
     Ok(reader.header)
 }
 
-/// Reads exactly `len` bytes. Allocates memory only for bytes that exist, because `len` may be wrong.
+/// Reads exactly `len` bytes. The buffer grows only as bytes are read, because a damaged file can contain a wrong
+/// `len`.
 fn read_checksummed(
     input: &mut impl Read,
     sum: &mut RunningChecksum,

@@ -139,7 +139,8 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
                 sync_folder(data_root)?;
                 return Ok(aside);
             }
-            // The folder cannot be renamed: it is a mount point, or this process may change only the folder's contents.
+            // The folder cannot be renamed: it is a mount point, or this process has permission to change only its
+            // contents.
             Err(e)
                 if matches!(
                     e.kind(),
@@ -154,8 +155,8 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
     in_place::set_aside(&path, now_us)
 }
 
-/// Changes the owner of all files in a node's folder to the service's user, after root has written there. The service's
-/// user is taken to be the folder's owner or, if root owns the folder, the data root's owner.
+/// Makes the service's user the owner of all files in a node's folder. Call it after root has written there. The
+/// service's user is assumed to be the folder's owner. If root owns the folder, the data root's owner is used instead.
 pub fn chown_to_service_user(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
     fn chown_recursively(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {

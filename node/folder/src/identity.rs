@@ -43,14 +43,14 @@ pub struct Identity {
     pub raft_id: RaftId,
     /// The id of the cluster. `None` until this node has formed or joined a cluster.
     pub cluster_id: Option<ClusterId>,
-    /// The membership with which the cluster was formed.
+    /// The cluster's initial membership.
     pub founding: Option<Membership>,
-    /// The configured nodes that were left out when the cluster was formed. They may join later.
+    /// The configured nodes that are not in the initial membership. They are allowed to join later.
     pub awaited: Vec<Member>,
-    /// Whether the folder has ever contained a log. If so, a missing log is an error, because the node has lost its
-    /// votes.
+    /// Whether the folder has ever contained a log. If true, a missing log is an error: the node's votes were lost with
+    /// the log.
     pub log_started: bool,
-    /// Set if the cluster began on the log of an earlier cluster.
+    /// Set if this cluster continues the log of an earlier cluster.
     // Released versions do not know this field, so it is written only when it is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continued_log: Option<ContinuedLog>,
@@ -66,8 +66,8 @@ pub struct ContinuedLog {
     /// The position of the new cluster's first entry, its founding membership. If the log ends before this position, the
     /// node writes the entry when it starts.
     pub founding_entry: LogId,
-    /// Whether `--force-new-cluster` created this cluster and was passed at every start since then. While this is true,
-    /// the option is ignored, so a restart does not create yet another cluster.
+    /// True if `--force-new-cluster` created this cluster and has been passed at every start since. While this is true,
+    /// the node ignores the option, so that a restart does not create another cluster.
     pub forced: bool,
 }
 
@@ -110,8 +110,8 @@ pub enum IdentityError {
 #[serde(deny_unknown_fields)]
 struct IdentityFile {
     identity: Identity,
-    /// The CRC-32C of `identity` as compact JSON, in hexadecimal. It detects a damaged Raft id, with which the node
-    /// would vote as another node.
+    /// The CRC-32C of `identity` as compact JSON, in hexadecimal. Without it, a node with a damaged Raft id would vote
+    /// as another node.
     checksum: String,
 }
 
@@ -159,8 +159,8 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Returns a new identity for a data folder whose log a new cluster continues. `own` is the only member of this
-    /// cluster. The `others` may join it.
+    /// Returns the identity for a new cluster that continues the log in this data folder. `own` is the cluster's only
+    /// member. The `others` are allowed to join later.
     pub fn for_new_cluster(
         own: Member,
         others: Vec<Member>,

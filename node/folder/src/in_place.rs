@@ -14,15 +14,15 @@ use wiber_protocol::lock::LOCK_FILE;
 
 use crate::atomic_file::{error_with_path, sync_folder};
 
-/// The subfolder into which the old data is moved. While the subfolder exists, that move is unfinished.
+/// The subfolder that receives the old data. If it exists, the move of the old data is unfinished.
 const SETTING_ASIDE_DIR: &str = "set-aside-unfinished";
 /// The subfolder into which a backup is unpacked.
 pub(crate) const RESTORING_DIR: &str = "restoring";
-/// The subfolder with the restored data, which is moved up into the data folder. While the subfolder exists, that move
-/// is unfinished.
+/// The subfolder that holds the restored data until it is moved up into the data folder. If the subfolder exists, that
+/// move is unfinished.
 pub(crate) const RESTORED_DIR: &str = "restore-unfinished";
 
-/// Returns the names in `folder` that are a node's data.
+/// Returns the names of the files and subfolders in `folder` that contain node data.
 pub(crate) fn data_file_names(folder: &Path) -> io::Result<Vec<OsString>> {
     let names =
         fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());

@@ -1,9 +1,10 @@
-//! Refuses to start a copy of a data folder that would connect to the nodes of the original.
+//! Refuses to start a copy of a data folder if the copy would connect to the original cluster's nodes.
 //!
-//! To the other nodes, a copy with a new address looks like a node that has moved. So a node must detect by itself that
-//! its folder is a copy.
+//! The other nodes cannot tell a copy with a new address from a node that has moved. So the node itself must detect
+//! that its folder is a copy.
 //!
-//! A data folder records its own path: if a folder with the same identity is still there, this one is a copy.
+//! Each data folder records its own path. If the folder is now elsewhere, and the recorded path still holds a folder
+//! with the same identity, this folder is a copy.
 
 use std::{
     collections::BTreeMap,
@@ -23,8 +24,10 @@ use crate::{
 
 pub const ORIGIN_FILE: &str = "origin.json";
 
-/// Where a data folder was last used. If a copy runs with other addresses while the original still exists, the copy
-/// keeps the original's values, so that each later start recognises it as a copy again.
+/// The path and the node addresses that a data folder last ran with.
+///
+/// A copy that runs with other addresses does not update these values while the original folder exists. So every later
+/// start detects again that the folder is a copy.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Origin {
     folder: PathBuf,
@@ -32,11 +35,11 @@ struct Origin {
     addresses: BTreeMap<String, String>,
 }
 
-/// Fails if `folder` is a copy, and `config` changes some of the original's addresses but not all. Through an unchanged
-/// address, the copy would connect to a node of the original cluster.
+/// Fails if `folder` is a copy and `config` changes some of the original's addresses, but not all. The copy would reach
+/// the original cluster through the unchanged addresses.
 ///
-/// A copy may start if all addresses are unchanged. It then replaces the original, which needs the same ports and so
-/// cannot run at the same time.
+/// A copy is allowed to start if no address has changed. It then replaces the original: both need the same ports, so
+/// they cannot run at the same time.
 pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyhow::Result<()> {
     let path = folder.join(ORIGIN_FILE);
     let nodes = config.nodes.iter();

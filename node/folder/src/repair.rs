@@ -1,4 +1,5 @@
-//! Repairs the small files of a data folder: from memory while the node runs, and by their checksums at its start.
+//! Repairs the small files of a data folder. A running node rewrites a damaged file from its copy in memory. A starting
+//! node uses the file's checksum to correct a flipped bit.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +10,7 @@ use std::{
 
 use crate::atomic_file::AtomicFiles;
 
-/// A larger file is not searched for a flipped bit, because the time grows with the square of the size.
+/// The largest file that is searched for a flipped bit. The search time grows with the square of the file size.
 const MAX_SEARCHED_BYTES: usize = 8 << 10;
 
 /// Writes `bytes` to `path` if the file is missing, unreadable or different. Returns whether the file was rewritten. The
@@ -24,9 +25,10 @@ pub fn rewrite_if_damaged(files: &dyn AtomicFiles, path: &Path, bytes: &[u8]) ->
     files.replace(path, bytes).map(|()| true)
 }
 
-/// Parses a file with a CRC-32C. If that fails, flips each bit in turn until `parse` succeeds. In such small files, the
-/// checksum is strong enough that two or three flipped bits cannot be mistaken for one. If no single flip helps,
-/// returns the error for the unchanged file.
+/// Parses a file that contains a CRC-32C, and corrects a single flipped bit. If `parse` fails, flips each bit in turn
+/// until it succeeds. If no flip helps, returns the error for the unchanged file.
+///
+/// The files are small enough that the checksum cannot mistake two or three flipped bits for one.
 pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E>) -> Result<T, E> {
     parse(bytes).or_else(|error| {
         let mut tried = bytes.to_vec();
@@ -45,8 +47,8 @@ pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E
     })
 }
 
-/// Atomic files whose last read or written contents are kept in memory, so that a damaged file can be rewritten. No
-/// other code may write these files.
+/// Atomic files with a copy in memory of the contents that were last read or written. A damaged file is rewritten from
+/// that copy, so no other code must write these files.
 pub struct RepairableFiles {
     files: Arc<dyn AtomicFiles>,
     kept: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
@@ -87,7 +89,8 @@ impl AtomicFiles for RepairableFiles {
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut kept = self.lock();
         let replaced = self.files.replace(path, bytes);
-        // A failed replacement may still have written the new contents, so after an error read the file to find out.
+        // A replacement can write the new contents and still fail. So after an error, read the file to see which
+        // contents it holds.
         if replaced.is_ok()
             || self
                 .files

@@ -38,8 +38,8 @@ impl LockedFolder {
         Ok(Some(Self { id, path, lock }))
     }
 
-    /// Moves the data away as `--rebuild` does, and returns its new path. The node's folder keeps its owner and the backup
-    /// that was unpacked in it.
+    /// Moves the old data aside, like `--rebuild`, and returns its new path. Returns `None` if the folder has no data.
+    /// The node's folder keeps its owner, and the unpacked backup stays in it.
     pub(crate) fn set_aside(&mut self, data_root: &Path, now_us: i64) -> anyhow::Result<Option<PathBuf>> {
         if in_place::data_file_names(&self.path)?.is_empty() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Makes the data folder of a new cluster's first node from a backup.
+//! Creates the data folder of a new cluster's first node from a backup.
 
 use std::{
     fs,
@@ -63,7 +63,7 @@ pub struct Restored {
     /// The data folder of the new cluster's first node.
     pub folder: PathBuf,
     pub cluster_id: ClusterId,
-    /// The nodes whose old data was set aside, each with the new place of that data.
+    /// For each node whose old data was set aside: the node's id, and the new path of that data.
     pub set_aside: Vec<(String, PathBuf)>,
 }
 
@@ -71,16 +71,18 @@ pub struct Restored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExistingDataPolicy {
     Refuse,
-    /// Sets the data aside, after the whole backup is unpacked beside it.
+    /// Unpacks the whole backup first, and only then sets the existing data aside.
     SetAside,
 }
 
-/// Writes the data folder of the node `own` from a backup. The node is then the only
-/// member of a new cluster, and the other nodes of `config` may join it. `now_us` is the current time.
+/// Writes the data folder of the node `own` from a backup. That node becomes the only member of a new cluster, and the
+/// other nodes of `config` are allowed to join it. `now_us` is the current time.
 ///
-/// Fails if the backup is incomplete or damaged, or if a node of `config` runs in a cluster.
-/// The backup is read only once, so it can come from a pipe. The folder gets its name when
-/// it is complete, so a crash leaves nothing that a node would use. After an error, everything written is deleted.
+/// Fails if the backup is incomplete or damaged, or if a node of `config` is running in a cluster. After an error,
+/// everything written is deleted.
+///
+/// The backup is read only once, so it can come from a pipe. It is unpacked into a temporary folder that is renamed
+/// when complete, so a crash leaves nothing that a node would use.
 pub fn restore(
     backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
     own: &NodeSpec,
@@ -184,7 +186,7 @@ fn lock_folders(
             locked.extend(LockedFolder::open(data_root, &node.id, now_us)?);
         }
     }
-    // Check again, because a node may have run and written data between the first check and the locking of its folder.
+    // Check again now that the folders are locked. A node might have run and written data since the first check.
     check()?;
     Ok(locked)
 }

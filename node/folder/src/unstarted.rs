@@ -1,11 +1,11 @@
-//! Keeps a node from starting without data while its data root has a restored backup for another node.
+//! Prevents a node from starting empty while its data root holds a backup that was restored for another node.
 //!
-//! `wiber restore` cannot know which node an empty data root belongs to. So it may write the folder of n1 on the volume
-//! of n2. All nodes would then start without data, and form an empty cluster.
+//! `wiber restore` cannot tell which node an empty data root belongs to, so it might write n1's folder on n2's volume.
+//! All nodes would then start without data and form an empty cluster.
 //!
-//! To prevent this, n2 answers nobody until n1 runs, so no cluster can form. If n1 then runs without data, it must be
-//! using another data root, and n2 takes over the backup. If n1 runs with older data, only the operator knows which
-//! data is wanted.
+//! To prevent this, n2 answers no requests until n1 runs, so no cluster can form. If n1 then runs without data, n1 must
+//! be using another data root, and n2 adopts the backup. If n1 runs with older data, the operator must decide which
+//! data to keep.
 
 use std::{
     fs,
@@ -32,7 +32,7 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A restored data folder with which no node has started yet.
+/// A restored data folder that no node has used yet.
 struct UnusedRestore {
     name: String,
     path: PathBuf,
@@ -40,8 +40,8 @@ struct UnusedRestore {
     log: ContinuedLog,
 }
 
-/// Blocks while the node `own` has no data and `data_root` contains a restored backup that no node has used. Returns
-/// whether `own` has taken over that backup. `say` is called with messages for the operator.
+/// Blocks while the node `own` has no data and `data_root` contains an unused restored backup. Returns whether `own`
+/// adopted that backup as its data folder. Passes messages for the operator to `say`.
 pub fn resolve_unused_restore(
     data_root: &Path,
     own: &NodeSpec,
@@ -104,8 +104,8 @@ pub fn resolve_unused_restore(
                     true
                 }))
             }
-            // The named node has begun a new cluster from another data root and waits for this node to join. Set the
-            // unused backup aside.
+            // The backup was restored for a node that has since started a new cluster from another data root. That
+            // cluster waits for this node to join, so set the unused backup aside.
             Some(status) if status.awaited.contains(id) => {
                 let aside = set_aside(data_root, name, now_us).map_err(anyhow::Error::from);
                 Some(aside.map(|_| {
@@ -139,8 +139,8 @@ pub fn resolve_unused_restore(
     }
 }
 
-/// Returns whether a node's folder contains data. A node that was only prepared, or has never found a cluster, has an
-/// identity but no data. A damaged folder is reported later, not here.
+/// Returns whether a node's folder contains data. An identity file alone does not count: a node has one even if it was
+/// only prepared or never found a cluster. Damage to the folder is reported later, not here.
 fn has_data(folder: &Path, id: &str) -> bool {
     folder.join(in_place::RESTORED_DIR).exists()
         || match Identity::load(&folder.join(IDENTITY_FILE), id, &OsFiles) {
@@ -175,8 +175,9 @@ impl UnusedRestore {
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // Try both node names: after a crash in `reassign_to_node`, the identity file already contains the name `own`. Skip
-            // a folder with a damaged identity, because the folder's own node reports the damage.
+            // Try both the folder's name and `own`. After a crash in `reassign_to_node`, the identity file already
+            // names `own`. Skip a folder whose identity is damaged, because the node that owns the folder reports the
+            // damage.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;
             let identity = load(&name).or_else(|| load(own))?;
             Some(Self {
@@ -188,8 +189,8 @@ impl UnusedRestore {
         }))
     }
 
-    /// Hands the restored folder to the node `own`. The node's name needs to change only in the identity file: the log
-    /// does not contain the name yet, because the new cluster's first entry is written at the first start.
+    /// Makes the restored folder the data folder of the node `own`. Only the identity file needs the new node name. The
+    /// log does not contain a name yet, because the node writes the new cluster's first entry at its first start.
     fn reassign_to_node(
         &self,
         own: &NodeSpec,

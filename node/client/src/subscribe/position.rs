@@ -9,7 +9,7 @@ use crate::connection_error::ConnectionError;
 /// The position of a subscription. It only moves forward, until a [`crate::Restart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// No node has answered yet. The caller has requested this start.
+    /// No node has answered yet. `start` is the start position that the caller requested.
     Asked { start: SubscribeStart, is_topic: bool },
     /// The next offset of a subscription to one topic.
     Offset(u64),
@@ -43,7 +43,8 @@ impl Position {
         }
     }
 
-    /// Accepts the start position that a node reports. Returns an error if the client expected another one.
+    /// Sets the position to the start that a node reports. If the position is already known, returns an error unless
+    /// the node reports the same position.
     pub(super) fn accept_start(&mut self, node: Self) -> Result<(), ConnectionError> {
         match (*self, node) {
             (Self::Asked { is_topic: true, .. }, Self::Offset(_))
@@ -76,8 +77,8 @@ impl Position {
         Ok(here)
     }
 
-    /// Moves the position past `end`, the last offset of a table. The node may have left out the last records before
-    /// that offset.
+    /// Moves the position past `end`, the last offset of a table. The records alone do not always move the position
+    /// that far, because the node can omit the last records before `end`.
     pub(super) fn advance_past_table(&mut self, end: u64) {
         if let Self::Offset(next) = self {
             *next = end.saturating_add(1).max(*next);

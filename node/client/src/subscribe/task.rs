@@ -35,7 +35,8 @@ use crate::{
 pub(super) enum Disconnect {
     /// The connection failed, so the task connects to the next node.
     Lost(ConnectionError),
-    /// The node does not receive the newest records, so the task connects to this other node, which does.
+    /// The current node does not receive the newest records. The task switches to the more up-to-date node with this
+    /// index.
     Behind(Reason, usize),
     /// The position has changed after a restart, so the task connects to the same node again.
     Moved,
@@ -64,15 +65,17 @@ pub(super) struct SubscriptionTask {
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) origin: Origin,
-    /// The origin at the last `SUBSCRIBE`, if the node supports `ORIGIN`. The client sends `ORIGIN` again after each
-    /// `SUBSCRIBE`, because the topic can be recreated just before the node starts the subscription.
+    /// The origin that was known at the last `SUBSCRIBE`, if the node supports `ORIGIN`. The client sends `ORIGIN`
+    /// again after each `SUBSCRIBE` and compares the answer with this value. This detects a topic that was recreated
+    /// just before the node started the subscription.
     pub(super) unconfirmed: Option<Origin>,
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<ReorderBuffer>,
     pub(super) is_table: bool,
     /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
     pub(super) deletions: Option<DeletionLines>,
-    /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
+    /// The highest end offset that any node has reported for the table, or 0 before the first report. `None` once the
+    /// table is complete, or if this is not a table subscription.
     pub(super) table_end: Option<u64>,
     pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
     pub(super) meter: Option<Arc<dyn Meter>>,
@@ -202,9 +205,10 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Accepts the table's end offset from a node. Fails if the end is lower than the one that a previous node
-    /// reported. That node left out each value that a newer record up to its end replaces. With a lower end, the table
-    /// would count as complete before those newer records arrive, so their keys would be missing.
+    /// Stores the table's end offset that a node reports. Fails if a previous node reported a higher end.
+    ///
+    /// The previous node omitted every value that a newer record replaces, up to its own end. With a lower end, the
+    /// table would count as complete before those newer records arrive, so their keys would be missing.
     fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
             Some(known) if end < known => Err(ConnectionError::Unexpected(format!(
@@ -246,8 +250,8 @@ impl SubscriptionTask {
         let key = keys.as_ref().map(Keys::as_str);
         let mut wire = Box::pin(self.connect(&client, &node)).await?;
         let (mut connected, is_shared) = (false, wire.is_shared);
-        // For a pattern: the Lamport times between which retention deleted records. Set only while the answer to the
-        // `SUBSCRIBE` with `--kept` is outstanding.
+        // For a pattern: the range of Lamport times that retention deleted. Set only while the task waits for the
+        // answer to the `SUBSCRIBE` with `--kept`.
         let mut deleted: Option<(u64, u64)> = None;
         loop {
             let next = async {

@@ -1,8 +1,8 @@
 //! Finds the end offsets of many topics in one batch.
 //!
-//! A node answers a subscription to new records only when it has applied all committed entries. So the local reads that
-//! are sent after one such subscription are up to date. Unlike a strong read, the subscription also succeeds without a
-//! majority.
+//! The client sends one subscription to new records, followed by local reads. A node answers that subscription only
+//! after it has applied all committed entries, so the reads are up to date. A strong read would fail without a
+//! majority, but the subscription still succeeds.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,7 +21,8 @@ use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose,
 /// Maximum number of requests that are answered together, and the capacity of their queue. Callers wait while the queue is
 /// full.
 pub(super) const MAX_BATCHED_REQUESTS: usize = 512;
-/// How long the preferred node has to confirm that it is current. The same timeout then applies to asking all nodes at once.
+/// The timeout for the preferred node to confirm that it is up to date. If it fails, the client asks all nodes at once,
+/// with the same timeout.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 type EndSender = oneshot::Sender<Result<TopicEnd, EndError>>;
@@ -64,8 +65,9 @@ pub(super) async fn serve_end_requests(client: Arc<Inner>, mut questions: mpsc::
     }
 }
 
-/// Makes a node that confirms a strong read the preferred one. A node that is cut off from the majority also accepts
-/// subscriptions, but would report outdated end offsets. So such a node must be used only if no node can confirm.
+/// Finds a node that answers a strong read, and makes it the preferred node. A node that is cut off from the majority
+/// still accepts subscriptions, but reports outdated end offsets. It must be used only if no node answers the strong
+/// read.
 async fn prefer_current_node(client: &Inner, topic: &str) {
     let confirm = |node: usize| {
         Box::pin(async move { client.check_up_to_date(node, topic, None).await.map(|()| node) })
@@ -92,8 +94,8 @@ async fn ask_in_turn(
         if request_topic_ends(&mut wire, open).await.is_ok() {
             return Ok((node, wire));
         }
-        // The kept connection failed, so ignore its error and go on with the next node. The loop below tries this node
-        // last, on a new connection, and records any error then.
+        // The reused connection failed. Ignore the error and continue with the next node. The loop below retries the
+        // failed node last, on a new connection, and records any error then.
         node = client.next_node_after(node);
     }
     for _ in 0..client.nodes.count() {
@@ -168,7 +170,7 @@ fn parse_topic_end(cluster: Arc<str>, origin: String, read: String) -> Result<To
     })
 }
 
-/// Returns the answer to the next command, without the lines of the short subscription.
+/// Returns the next `OK` or `ERR` line. Skips other lines, such as records from the temporary subscription.
 async fn next_answer(wire: &mut Wire) -> Result<String, ConnectionError> {
     loop {
         let line = wire.next().await?;

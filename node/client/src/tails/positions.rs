@@ -21,8 +21,8 @@ pub(super) struct TailState {
     next_offset: u64,
     origin: Origin,
     applied_index: u64,
-    /// The sequence number of the tail's current `SUBSCRIBE`, or 0 if there is none. Answers to earlier ones are
-    /// ignored.
+    /// The sequence number of the tail's current `SUBSCRIBE`, or 0 if none was sent on this connection. Answers to the
+    /// tail's earlier `SUBSCRIBE` commands are ignored.
     attempt: u64,
     phase: Phase,
     tell: Box<dyn Fn(TailEvent) + Send>,
@@ -33,7 +33,7 @@ enum Phase {
     /// The subscription has not started yet. Any lines for the topic still belong to an earlier subscription.
     Starting,
     Live,
-    /// The same as `Starting`, after the program was told of a lost connection.
+    /// Like `Starting`, but the tail has already received a `Disconnected` event.
     Lost,
 }
 
@@ -57,7 +57,8 @@ impl TailState {
 enum PendingCommand {
     Origin,
     Subscribed,
-    /// The `ORIGIN` after a `SUBSCRIBE`, with the origin as it was known before any record of this subscription.
+    /// The `ORIGIN` that follows a `SUBSCRIBE`. Contains the origin that was known before the subscription delivered
+    /// any record, for comparison with the answer.
     Confirmation(Box<Origin>),
 }
 
@@ -69,8 +70,8 @@ pub(super) struct Positions {
     /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
     awaited: VecDeque<Option<(PendingCommand, Arc<str>, u64)>>,
     last_attempt: u64,
-    /// Whether a tail has to wait for [`Self::subscribe_rest`], because the node lags and still has an earlier topic of
-    /// the same name.
+    /// Whether a tail's `SUBSCRIBE` is postponed until [`Self::subscribe_rest`] runs. This happens if the topic was
+    /// recreated, but the node lags and still has the old topic.
     pub has_postponed: bool,
     /// The commands to send.
     pub out: Vec<u8>,
@@ -98,7 +99,8 @@ impl Positions {
         self.subscribe_rest();
     }
 
-    /// Reports a lost connection to the tails that have not been told yet. With `repeats`, reports it to all tails.
+    /// Sends `Disconnected` to each tail that has not received it for this outage. If `repeats` is true, sends it to
+    /// all tails.
     pub(super) fn on_disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
         (self.node, self.awaited, self.out) = Default::default();
         for tail in self.tails.values_mut() {

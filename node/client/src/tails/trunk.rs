@@ -73,7 +73,7 @@ impl Trunk {
     }
 }
 
-/// Why a connection has ended, and the node to try next, if one is known to be more up to date.
+/// The error that ended a connection, and the index of the node to try next, if a more up-to-date node is known.
 struct LostConnection(ConnectionError, Option<usize>);
 
 impl From<ConnectionError> for LostConnection {
@@ -85,8 +85,8 @@ impl From<ConnectionError> for LostConnection {
 async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
-    // At the start, try the other nodes before reporting a failed connect to the tails. The first node was chosen only
-    // to spread the load, and the tails have not lost a connection yet.
+    // When the trunk starts, try every node before reporting a connection failure to the tails. The first node was
+    // chosen only to spread the load, and the tails have not lost a connection yet.
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));

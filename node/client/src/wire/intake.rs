@@ -9,12 +9,12 @@ use bytes::BytesMut;
 use super::READ_CHUNK_BYTES;
 use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 
-/// How many bytes to read while no line has partly arrived. The buffer for this read does not count towards the meter.
+/// The read size in bytes when no partial line is buffered. The meter does not count the buffer for this read.
 const IDLE_READ_BYTES: usize = 1 << 10;
 /// While memory is scarce, a line of at least this size needs a reservation.
 const RESERVATION_THRESHOLD_BYTES: usize = 4 << 10;
-/// The size of a read that has a reservation, while memory is scarce. Bytes read past the end of the line stay in the buffer
-/// without a reservation.
+/// The read size in bytes for a line that has a reservation, while memory is scarce. The size is limited because the
+/// reservation does not cover bytes that are read past the end of the line.
 const SCARCE_READ_BYTES: usize = 16 << 10;
 
 pub(crate) struct InputMeter {
@@ -66,7 +66,8 @@ impl InputMeter {
         }
     }
 
-    /// Waits until the connection may read, and returns how many bytes it may read. `buffer` has no whole line. Cancel safe.
+    /// Waits until the meter allows a read, and returns the maximum number of bytes to read. Call it only when `buffer`
+    /// contains no complete line. Cancel safe.
     pub(super) async fn next_read_bytes(&mut self, buffer: &mut BytesMut) -> usize {
         let unfinished = self.unfinished_bytes(buffer);
         if unfinished == 0 {

@@ -1,4 +1,4 @@
-//! Tests the result that a worker gets after an attempt without a reply, with scripted nodes.
+//! Uses scripted nodes to test which result a worker's call returns when the first attempt is never answered.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::support::{FakeNode, client, options, within_timeout};
 const EXPIRED_REPLY: &str =
     "ERR receipt_expired the record is done or is a dead letter, or its group was moved";
 
-/// Runs `request` against a node that loses the first attempt, and then gives these `replies`.
+/// Runs `request` against a node that closes the first connection without answering. On the second connection, the node
+/// expects each command in `replies` and sends the paired reply. Returns a short name for the result, such as `"done"`.
 async fn after_a_lost_attempt<T>(
     request: impl AsyncFnOnce(Group) -> Result<T, WorkError>,
     replies: &[(&str, &str)],

@@ -1,4 +1,5 @@
-//! A client stays in its cluster, and its readers notice a new cluster and a topic that began again.
+//! Tests that a client does not use nodes of another cluster, and that its readers detect a replaced cluster and a
+//! recreated topic.
 
 use wiber_client::{
     AckError, Client, GroupOptions, MemberEvent, Publish, Read, ReadError, ReadFrom, Restart, Subscribe,
@@ -13,7 +14,8 @@ async fn node_in_cluster(id: &str, cluster: &str) -> FakeNode {
     node
 }
 
-/// Accepts a connection and answers `ORIGIN`. The node's time is `now` seconds after that of every record.
+/// Accepts a connection and answers its `ORIGIN`. The answer says that the topic was created at log index `created`,
+/// and that the node's clock is `now` seconds after the timestamp of the test records.
 async fn accept_reader(node: &FakeNode, created: u64, now: u64) -> NodeConnection {
     let mut conn = node.accept().await;
     conn.expect("ORIGIN t").await;
@@ -32,7 +34,8 @@ async fn next_data_event(subscription: &mut Subscription) -> SubscriptionEvent {
     }
 }
 
-/// Lets a subscription receive offset 5 of a topic that was created at the log entry 7, and ends the connection.
+/// Returns a subscription that has received offset 5 and then lost its connection. The topic was created at log index
+/// 7.
 async fn subscribe_and_disconnect(node: &FakeNode) -> Subscription {
     let client = client(&[&node.spec], options());
     let mut subscription = client.subscribe_to(&Subscribe::new("t")).expect("a topic");

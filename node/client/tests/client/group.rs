@@ -270,7 +270,7 @@ async fn an_acknowledgement_is_retried_at_other_nodes_until_it_succeeds() {
     tokio::join!(script, calls);
 }
 
-/// The client must not repeat a seek, because a second seek would undo all acknowledgements since the first one.
+/// The client must not repeat a seek. A repeat would undo every acknowledgement made since the first seek.
 #[tokio::test]
 async fn a_seek_or_deletion_is_not_repeated_if_it_may_have_taken_effect() {
     let nodes = [FakeNode::start("n1").await, FakeNode::start("n2").await];

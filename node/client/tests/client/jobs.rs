@@ -1,4 +1,4 @@
-//! What the client sends for jobs, with scripted nodes.
+//! Uses scripted nodes to test the job commands that the client sends.
 
 use wiber_client::{
     Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal, Step, Stepped, WorkError,

@@ -118,8 +118,8 @@ async fn a_rejected_message_does_not_stop_the_others() {
     tokio::join!(script, call);
 }
 
-/// `id_expired` usually means that the message was not stored. But if an earlier attempt got no answer, that attempt
-/// may have stored the message, so the result is unknown.
+/// `id_expired` usually means that the message was not stored. But an earlier attempt that got no answer might have
+/// stored it. In that case the result is unknown.
 #[tokio::test]
 async fn an_expired_id_is_final_and_its_result_is_unknown_only_after_an_attempt_without_an_answer() {
     let node = FakeNode::start("n1").await;

@@ -337,8 +337,8 @@ async fn dropping_the_client_closes_its_connections() {
     tokio::join!(script, call);
 }
 
-/// `id_expired` means that this attempt did not store the message. An earlier attempt without an answer may still have
-/// stored it.
+/// `id_expired` means only that this attempt did not store the message. An earlier, unanswered attempt might have
+/// stored it, so the result is unknown.
 #[tokio::test]
 async fn an_expired_id_after_an_attempt_without_an_answer_is_unknown() {
     let node = FakeNode::start("n1").await;

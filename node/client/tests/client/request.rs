@@ -58,7 +58,7 @@ async fn a_reply_is_recognised_by_its_correlation_id() {
             .send(&record_with_headers(&topic, 7, &[("correlation-id", &id)]))
             .await;
         let (_, id) = receive_request(&mut conn).await;
-        // The client loses the connection on which it waits for the reply.
+        // Close the connection where the client waits for the reply.
         drop(inbox);
         let mut inbox = node.accept().await;
         inbox.expect(&format!("SUBSCRIBE {topic} --from 8")).await;
@@ -235,7 +235,7 @@ async fn answers_are_computed_concurrently_up_to_max_in_flight() {
     assert!(matches!(ended, Err(ServeError::Ended(_))), "{ended:?}");
 }
 
-/// Regression: a sender ended `serve` by naming a reply topic that refuses the reply.
+/// Regression: `serve` stopped when a request's `reply-to` header named a topic that refused the reply.
 #[tokio::test]
 async fn a_reply_that_its_topic_refuses_does_not_end_the_service() {
     let node = FakeNode::start("n1").await;

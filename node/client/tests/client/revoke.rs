@@ -1,4 +1,5 @@
-//! Tests that the client revokes a connection that may still hold a change, before it repeats the change.
+//! Tests that the client revokes the old connection before it retries a change. Otherwise the first attempt could still
+//! arrive over that connection.
 
 use std::time::Duration;
 

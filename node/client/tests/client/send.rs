@@ -45,8 +45,8 @@ async fn a_body_follows_its_line_and_each_rejection_is_an_error_of_its_own() {
     tokio::join!(script, calls);
 }
 
-/// The first attempt got no answer, so its message may still be stored once the topic reaches the expected offset. The
-/// client therefore retries after a mismatch, unless the topic is already past that offset.
+/// The first attempt got no answer. It can still arrive later, and store the message once the topic reaches the
+/// expected offset. So the client retries after a mismatch, unless the topic is already past that offset.
 #[tokio::test]
 async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_beyond_the_expected_offset() {
     let node = FakeNode::start("n1").await;
@@ -83,8 +83,8 @@ async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_bey
     tokio::join!(script, calls);
 }
 
-/// A client that reaches a node through a forwarded port learns the members' addresses from that node. On the client's
-/// machine, such an address (`127.0.0.1:…`) can lead to another cluster.
+/// A client that reaches a node through a forwarded port learns the members' addresses from that node. A learned
+/// address like `127.0.0.1:…` points to the client's own machine, where a node of another cluster might listen.
 #[tokio::test]
 async fn a_learned_address_of_another_cluster_is_not_used() {
     let (given, stranger) = (FakeNode::start("n1").await, FakeNode::start("n2").await);

@@ -232,8 +232,7 @@ async fn held_back_records_survive_a_lost_connection() {
         conn.expect("SUBSCRIBE a.*").await;
         conn.send(&format!("OK subscribed a.* after 1\n{}", at(2, 1000)))
             .await;
-        // This record was published later than the previous one by more than the hold time. So the client delivers the
-        // previous one at once.
+        // Record 3 was published more than the hold time after record 2, so the client delivers record 2 at once.
         conn.send(&at(3, 2000)).await;
         drop(conn);
         let mut conn = node.accept().await;
@@ -332,7 +331,7 @@ async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
         };
         let answer_checks = async {
             let (mut first, mut second) = (behind.accept().await, None);
-            // While the second node is not up to date either, the subscription stays with the first node.
+            // The subscription stays with the first node until the second node confirms that it is up to date.
             for answer in ["ERR unavailable no leader is known", "OK read_end 2 1 strong 3"] {
                 first.expect(UP_TO_DATE_CHECK).await;
                 first.send("ERR unavailable the disk is full").await;

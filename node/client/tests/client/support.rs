@@ -1,5 +1,5 @@
-//! A fake node. Each test scripts the node's answers, except those to the `NODES` and the `CONNECTION` with which a connection
-//! begins.
+//! A fake node whose answers each test scripts. The fake answers only two commands automatically: the `NODES` and the
+//! `CONNECTION` that start a connection.
 
 use std::{
     future::Future,
@@ -46,13 +46,14 @@ pub(crate) fn options() -> ClientOptions {
 
 pub(crate) struct FakeNode {
     pub(crate) spec: NodeSpec,
-    /// The answer to the first `NODES` of each connection. By default, this is the answer of a node of the first
-    /// release.
+    /// The answer to the first `NODES` of each connection. The default is `ERR unknown`, which imitates a node of the
+    /// first release.
     greeting: watch::Sender<String>,
-    /// Whether the node accepts connection names (`CONNECTION`). By default, it acts like a node that is too old for
-    /// them.
+    /// Whether the node accepts connection names (`CONNECTION`). False by default, which imitates a node too old for
+    /// that command.
     takes_names: Arc<AtomicBool>,
-    /// The connections on which a second command has arrived.
+    /// The connections that wait for `accept`. A connection is added once the client sends a command after the
+    /// greeting.
     connections: Mutex<mpsc::Receiver<NodeConnection>>,
     _listening: AbortOnDropHandle<()>,
 }
@@ -93,7 +94,7 @@ impl FakeNode {
             .expect("a connection")
     }
 
-    /// Returns true unless a connection with a command is waiting for the test to accept it.
+    /// Returns true if no connection is waiting for the test to accept it.
     pub(crate) async fn is_unused(&self) -> bool {
         self.connections.lock().await.is_empty()
     }

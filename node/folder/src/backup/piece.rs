@@ -81,8 +81,9 @@ impl Piece {
     }
 }
 
-/// Returns the cluster time at which the last record of an entry has arrived, in microseconds since the Unix epoch. The
-/// commit follows within milliseconds. `None` for an entry without such a record.
+/// Returns the arrival time of the entry's latest record, as cluster time in microseconds since the Unix epoch. The
+/// entry is committed within milliseconds of that time. Ignores records that are copies, and returns `None` if the
+/// entry has no other records.
 pub fn arrival_time_us(entry: &Entry) -> Option<i64> {
     let batch = (entry.kind == EntryKind::Records).then(|| Batch::decode(entry.payload()).ok())??;
     let own = batch.records.iter().filter(|record| !record.extras().is_copy());

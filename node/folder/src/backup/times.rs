@@ -1,4 +1,4 @@
-//! The file in which a node records the times of its cluster's backups, so that it still notices a missing backup after a
+//! The file that records the times of the cluster's backups. It lets a node detect a missing backup even after a
 //! restart or a restore.
 
 use std::{fs, io, path::Path};
@@ -27,9 +27,10 @@ impl BackupTimes {
     /// The placeholder time for a backup that is expected but does not exist. Older nodes read it as a very old backup.
     pub const MISSING: Option<i64> = Some(i64::MIN);
 
-    /// Notes in the restored `folder` which kind of backup the new cluster expects. That is `kind`, the kind of the
-    /// restored backup, unless the old folder `replaced` expected a continuous backup. In that case, the new cluster
-    /// expects a continuous backup, too.
+    /// Records in the restored `folder` which kind of backup the new cluster expects.
+    ///
+    /// The cluster expects a continuous backup if the restored backup (`kind`) is continuous, or if the old folder
+    /// (`replaced`) expected a continuous backup. Otherwise it expects a backup file.
     pub(crate) fn expect_backup(folder: &Path, kind: BackupKind, replaced: &Path) -> io::Result<()> {
         // Ignore read errors, because the replaced folder may be missing or damaged.
         let old = fs::read(replaced.join(Self::FILE)).unwrap_or_default();

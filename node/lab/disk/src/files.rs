@@ -45,7 +45,7 @@ impl Disk for MemoryDisk {
         if let Ok(replaced) = inner.find(to) {
             inner.release_beyond(replaced, 0);
         }
-        // After a simulated crash, the file may have both names or neither. That cannot happen on a real file system,
+        // A simulated crash can leave the file with both names, or with neither. A real file system renames atomically,
         // so the tests are stricter than reality.
         inner.apply_name_change(to, NameChange::Linked(file));
         inner.apply_name_change(from, NameChange::Unlinked);

@@ -32,7 +32,8 @@ struct Inner {
     folders: BTreeSet<PathBuf>,
     unsynced_names: Vec<(PathBuf, NameChange)>,
     now_us: u64,
-    /// Increases at each power failure and each end of the process. Files that were opened earlier return errors.
+    /// Incremented at each power failure and each process exit. Operations on a file that was opened in an earlier
+    /// epoch return errors.
     epoch: u64,
     /// How many more changes succeed before the power fails. `None` if no power failure is planned.
     changes_left: Option<u64>,
@@ -94,8 +95,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Cuts the power after `changes` more changes and syncs. Then every change and sync fails until
-    /// [`MemoryDisk::crash`] is called.
+    /// Lets `changes` more operations (changes or syncs) succeed, and then cuts the power. After that, every change and
+    /// sync fails until [`MemoryDisk::crash`] is called.
     pub fn cut_power_after(&self, changes: u64) {
         self.inner.lock().changes_left = Some(changes);
     }
@@ -124,13 +125,13 @@ impl MemoryDisk {
         self.inner.lock().free_bytes = free_bytes;
     }
 
-    /// Makes each overwrite need free space, even within reserved space, as on a copy-on-write file system. The space of
-    /// the overwritten bytes is free afterwards.
+    /// Simulates a copy-on-write file system: every overwrite needs free space, even inside reserved space. The space
+    /// of the overwritten bytes is freed afterwards.
     pub fn set_copy_on_write(&self, is_copy_on_write: bool) {
         self.inner.lock().is_copy_on_write = is_copy_on_write;
     }
 
-    /// Decides whether [`wiber_storage::Disk::open_direct`] succeeds. At first it does not.
+    /// Sets whether [`wiber_storage::Disk::open_direct`] succeeds. By default, it fails.
     pub fn offer_direct_writes(&self, is_offered: bool) {
         self.inner.lock().offers_direct_writes = is_offered;
     }
@@ -328,8 +329,8 @@ impl Inner {
                 let end = position + bytes.len();
                 (end, end.min(len).saturating_sub(*position))
             }
-            // Count shortening as an overwrite, because a real file system overwrites the rest of the file's last
-            // block. On a copy-on-write disk, that needs free space.
+            // Count a truncation as an overwrite, because a real file system overwrites the rest of the file's last
+            // block. On a copy-on-write disk, that overwrite needs free space.
             Change::SetLen(new_len) => (*new_len, usize::from(*new_len < len)),
         };
         let growth = end.saturating_sub(len.max(content.reserved)) as u64;
@@ -404,8 +405,8 @@ impl Change {
         }
     }
 
-    /// Returns what a failed change still does: a write stores its first half, and a size change keeps the current size
-    /// `len`.
+    /// Returns the part of a failed change that still takes effect. A write stores its first half. A size change has no
+    /// effect, so the size stays `len`.
     fn partial_effect(self, len: usize) -> Self {
         match self {
             Self::Write { position, mut bytes } => {

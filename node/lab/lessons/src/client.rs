@@ -60,7 +60,7 @@ impl Client {
         });
     }
 
-    /// Takes the answers that have arrived.
+    /// Stores the answer of every call that has finished. Does not wait for the other calls.
     pub(crate) async fn receive(&mut self) -> Result<()> {
         for call in &mut self.calls {
             if call.answer.is_none() && call.task.is_finished() {
@@ -103,7 +103,8 @@ impl Client {
         Ok(self.published().find_map(judge))
     }
 
-    /// Describes all calls of the client. If `harm` is given, marks the OK answer of the message that was harmed.
+    /// Describes all calls of the client. If `harm` is given, marks the `OK` answer of the missing or duplicated
+    /// message.
     pub(crate) fn describe_calls(&self, harm: Option<Harm>) -> Vec<ClientRequest> {
         let describe = |call: &Call| ClientRequest {
             request: match call.request {

@@ -1,5 +1,5 @@
-//! `wiber-lessons`: records the lessons of `docs/lessons.md`. The real nodes run in the simulator, and the gateway's own
-//! code makes the frames from their reports.
+//! `wiber-lessons` records the lessons of `docs/lessons.md`. It runs real nodes in the simulator, and uses the
+//! gateway's code to turn their reports into frames.
 
 mod client;
 mod scripts;
@@ -25,7 +25,7 @@ use self::{
 
 /// The maximum size of a lesson's file. It is limited because every gateway embeds the files.
 const MAX_FILE_BYTES: usize = 128_000;
-/// The phrase with which the nodes and the gateway report that a discarded entry does no harm. It must not appear in a
+/// The nodes and the gateway use this phrase to report that discarding an entry was harmless. It must not appear in a
 /// deliberately broken run.
 const HARMLESS_DISCARD_PHRASE: &str = "publisher got an OK";
 
@@ -102,7 +102,8 @@ fn record(script: &Script, bug: Option<(Mutant, &str)>, args: &Args) -> Result<V
     file.context("the simulation ended early")?
 }
 
-/// Writes the file, or compares it with the existing one. Returns the run's last sentence.
+/// Writes the lesson's file. With `only_checks`, fails instead if the existing file is out of date. Returns the
+/// lesson's last caption.
 fn write_or_compare(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<String> {
     let mut lesson = replay(bytes.clone())?;
     if only_checks {
@@ -118,8 +119,8 @@ fn write_or_compare(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<St
     Ok(lesson.captions.pop().context("the lesson has no step")?.sentence)
 }
 
-/// Plays a file as the page does, and checks its ending. Returns the lesson without its frame numbers, which change
-/// with any timing.
+/// Replays a lesson's file like the web page, and checks its ending. The returned lesson omits the frame numbers,
+/// because any change in timing alters them.
 fn replay(bytes: Vec<u8>) -> Result<Lesson> {
     ensure!(
         bytes.len() <= MAX_FILE_BYTES,

@@ -1,5 +1,5 @@
-//! The lessons. The intact and the broken run of a lesson have the same faults. A script asserts what its sentences
-//! claim, and its client repeats a request only if it got no OK.
+//! The scripts of the lessons. A lesson's intact run and its broken run inject the same faults. Each script asserts the
+//! claims in its captions. Its client retries a request only if the request got no `OK`.
 
 use std::pin::Pin;
 
@@ -18,14 +18,14 @@ use crate::{
 type ScriptFuture<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
 pub(crate) struct Script {
-    /// The start of the files' names.
+    /// The prefix of the lesson's file names.
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
     pub(crate) rule: &'static str,
-    /// The bug of the broken run, and what the nodes then do.
+    /// The bug that the broken run turns on, and a description of how the nodes behave with it.
     pub(crate) bug: Option<(Mutant, &'static str)>,
     pub(crate) nodes: u16,
-    /// Plays what follows [`play_opening`]. The second argument is true in the broken run.
+    /// Plays the steps after [`play_opening`]. The second argument is true in the broken run.
     pub(crate) play: fn(&mut Stage, bool) -> ScriptFuture<'_>,
 }
 

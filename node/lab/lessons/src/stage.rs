@@ -32,7 +32,7 @@ const LINK_LATENCY_MS: u64 = 5;
 const STATUS_INTERVAL_MS: u64 = 100;
 /// A script fails if it waits longer than this for a condition.
 const MAX_WAIT_MS: u64 = 20_000;
-/// Within this time, the followers learn of a commit.
+/// The time that the followers need, at most, to learn of a commit.
 const SETTLE_MS: u64 = 150;
 
 /// A node, by its position. It is displayed as its name.
@@ -57,7 +57,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Forms a cluster. The oracle does not watch the logs. In a run with a deliberate bug, it would fail the
+    /// Forms a cluster whose logs the oracle does not check. In a run with a deliberate bug, the oracle would fail the
     /// simulation before the client could observe the broken guarantee.
     pub(crate) async fn new(world: &World, size: u16) -> Result<Self> {
         let cluster =
@@ -179,7 +179,7 @@ impl Stage {
         self.cut(|from, to| side.contains(&from) != side.contains(&to));
     }
 
-    /// Cuts the links for which `is_cut` holds, and heals all others.
+    /// Cuts each link where `is_cut(from, to)` returns true, and heals all other links.
     pub(crate) fn cut(&mut self, is_cut: impl Fn(Node, Node) -> bool) {
         self.cluster.network.unblock_all();
         for (from, watcher) in self.watchers.iter_mut().enumerate() {

@@ -15,7 +15,8 @@ pub(crate) struct Watcher {
     pub(crate) host: Arc<Host>,
     /// The names of the nodes that this one cannot reach.
     pub(crate) cut_from: BTreeSet<String>,
-    /// Counts the node's starts. All simulated nodes have the same real process id, so this number replaces it.
+    /// A fake process id: the number of times the node has started. The real process id is the same for all simulated
+    /// nodes.
     pid: u32,
     /// The role and the term in the last status. `None` while the node is down.
     reported: Option<(Role, u64)>,
@@ -33,7 +34,8 @@ impl Watcher {
         }
     }
 
-    /// Reports a start, an end, a new role or a new term. If `is_due`, reports the status in any case.
+    /// Notifies `observer` when the node has started or stopped, and reports the status when the role or the term has
+    /// changed. If `is_due` is true, reports the status even without a change.
     pub(crate) fn report(&mut self, observer: &Observer, is_due: bool) -> Result<()> {
         let node = self.host.index;
         let Some(session) = self.host.replica().and(self.host.session()) else {
@@ -56,8 +58,8 @@ impl Watcher {
         }
         if is_due || before != self.reported {
             let mut status = report.status();
-            // Add the cut links to the status here, because the simulated network cuts them and the node does not know
-            // of these faults.
+            // Add the cut links to the status here. The simulated network cuts them, so the node cannot report these
+            // faults itself.
             let cut = |to: &String| Fault::new(FaultKind::Cut, &self.host.name, Some(to), 1);
             status.faults = Some(FaultStatus {
                 injected: self.cut_from.iter().map(cut).collect(),
@@ -69,8 +71,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Finds the client's messages in the node's log. For a stopped node, returns the messages that were on its disk at the
-    /// last call.
+    /// Finds the client's messages in the node's log. If the node is stopped, returns the messages that the previous
+    /// call found on its disk.
     pub(crate) fn read_log(&mut self, client: &Client) -> Result<NodeMessages> {
         if let Some(replica) = self.host.replica() {
             self.messages.clear();

@@ -21,7 +21,7 @@ enum CleaningPhase {
     LastChunk,
     CutAppended,
     CutCommitted,
-    /// The snapshot at the cut is on disk, and the log before it is not deleted yet.
+    /// The snapshot at the cut is on disk, but the log before the cut is not deleted yet.
     SnapshotWritten,
 }
 
@@ -70,7 +70,8 @@ pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
         .ok()
 }
 
-/// Checks that an erasure makes all earlier entries leave the disks of a healed cluster.
+/// Requests an erasure, and checks that every serving node then deletes all earlier log entries from its disk. The
+/// cluster must be healed first.
 pub(crate) async fn check_erasure(cluster: &Cluster) {
     let Some(index) = erase(cluster).await else { return };
     let is_done = || {
@@ -96,7 +97,7 @@ pub(crate) async fn check_erasure(cluster: &Cluster) {
     }
 }
 
-/// How far a node has come with cleaning.
+/// A node's progress in log cleaning.
 #[derive(Clone, Copy)]
 struct Progress {
     appended: u64,
@@ -125,7 +126,7 @@ impl Progress {
     }
 }
 
-/// Returns a function that tells whether the node has done `step` since the previous call.
+/// Returns a closure that returns true if the node has completed `step` since the closure was last called.
 fn phase_detector(step: CleaningPhase, replica: Arc<Replica>) -> impl FnMut() -> bool {
     let mut previous = Progress::from_replica(&replica);
     move || {

@@ -42,7 +42,7 @@ const PATTERNS: [&str; 2] = ["in.*", ">"];
 /// Timeout for a node's answer. It is longer than the timeouts inside the node.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Clients with this number or a higher one only check whether the cluster makes progress.
+/// Client numbers from this one up belong to probes: clients that only check whether the cluster makes progress.
 const FIRST_PROBE_NUMBER: u64 = 1_000;
 
 /// The state shared by all clients.
@@ -85,8 +85,8 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            // Start no ordered subscriber for `>` if format 2 is used: some topics then have gaps, and the check of
-            // `--order` allows none.
+            // With format 2, do not start an ordered subscriber for `>`. Some topics then have gaps in their offsets,
+            // and the check for `--order` does not allow gaps.
             if format_2_after.is_none() || pattern != ">" {
                 tokio::spawn(clients.ordered_subscriber(number, pattern).run());
             }
@@ -94,8 +94,8 @@ impl Clients {
         clients
     }
 
-    /// Publishes records through the node `host`, and retries until the result of each is known. Records without an id
-    /// are sent only once.
+    /// Publishes records through the node `host`, and retries each record until its result is known. Records without an
+    /// id are sent only once.
     pub async fn publish_through(&self, host: usize) {
         self.publisher(self.next_probe_number())
             .publish_through(host)
@@ -108,8 +108,9 @@ impl Clients {
         self.publisher(self.next_probe_number()).publish_once(host).await
     }
 
-    /// Reads every topic through the node `host`, with strong and then with local consistency. Retries until the node
-    /// answers. `has_all` returns whether the node has all committed records. If not, the strong read is skipped.
+    /// Reads every topic through the node `host`, first with strong and then with local consistency. Retries until the
+    /// node answers. Skips the strong read if `has_all` returns false, which means that the node lacks some committed
+    /// records.
     pub async fn read_through(&self, host: usize, has_all: impl Fn() -> bool) {
         self.reader(self.next_probe_number())
             .read_through(host, has_all)
@@ -140,13 +141,14 @@ impl Clients {
         self.cluster.world.count(Count::Operations);
     }
 
-    /// Fails the simulation if a node reported a wrong lag to a subscriber. `behind` returns the largest correct lag.
+    /// Fails the simulation if `records`, the lag that a node reported to a subscriber, is wrong. `behind` returns the
+    /// largest lag that would be correct.
     fn check_reported_lag(&self, wire: &Wire, records: u64, behind: impl FnOnce() -> u64) {
         self.cluster.run_oracle_checks();
         let most = behind();
         self.cluster.world.count(Count::Lag);
-        // Compare with `most` only if the process that the client connected to still runs. Once that process has ended,
-        // the oracle may have missed its last records, so `most` may be too low.
+        // Compare with `most` only if the node's process has run ever since the client connected. If the process has
+        // ended, the oracle might have missed its last records, which makes `most` too low.
         let lives = match (&wire.process, self.cluster.hosts[wire.host].process()) {
             (Some(then), Some(now)) => Arc::ptr_eq(then, &now),
             _ => false,
@@ -177,7 +179,7 @@ pub struct Wire {
     /// The node's process at the time when the client connected.
     process: Option<Arc<SimProcess>>,
     replica: Option<Arc<Replica>>,
-    /// The last log entry that the node had applied when the client connected.
+    /// The node's applied index at the time the client connected.
     applied_at_start: u64,
     world: World,
     read: BufReader<ReadHalf<ClientStream>>,
@@ -226,7 +228,7 @@ impl Wire {
             .await
             .ok()?
             .ok()?;
-        // An incomplete line at the end of the connection is not returned.
+        // Discard an incomplete line at the end of the connection.
         (read > 0).then_some(())?;
         let is_damage = line.contains("cannot_read") && line.contains("is damaged at byte");
         if is_damage && self.world.counters().get(Count::Damaged) > 0 {

@@ -1,5 +1,5 @@
-//! The clocks of a node in simulated time: a monotonic clock and a wall clock. Both may run too fast or too slow, and
-//! the wall clock can be set.
+//! A node's monotonic clock and wall clock, in simulated time. Both can run too fast or too slow, and the wall clock
+//! can be set.
 
 use parking_lot::Mutex;
 use wiber_broker::clock::Clock;

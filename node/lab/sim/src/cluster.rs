@@ -21,7 +21,7 @@ use crate::{
 
 /// The interval between the oracle's regular checks of all nodes. Clients may ask the oracle for further checks.
 const ORACLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The oracle checks the nodes' measurements of each other's clocks once in this many regular checks.
+/// Every this many regular checks, the oracle also checks the nodes' measurements of each other's clocks.
 const CHECKS_PER_CLOCK_CHECK: u64 = 20;
 /// Maximum error of cluster time while all clocks are right, in microseconds. The nodes correct cluster time once its
 /// error exceeds a second. The other 100 ms allow for the error of their measurements.
@@ -32,8 +32,8 @@ pub struct Cluster {
     pub world: World,
     pub network: Network,
     pub hosts: Arc<Vec<Arc<Host>>>,
-    /// The index of the node that joins later, after the other nodes have formed the cluster. `None` if all nodes form
-    /// it together.
+    /// The index of the node that joins after the other nodes have formed the cluster. `None` if all nodes form the
+    /// cluster together.
     pub latecomer: Option<usize>,
     /// Whether an operator is changing the members.
     pub is_changing: Arc<AtomicBool>,
@@ -142,8 +142,8 @@ impl Cluster {
         });
     }
 
-    /// Lets the oracle check the log of every node. Then repeats earlier checks that were impossible because the oracle
-    /// did not know enough of the log.
+    /// Makes the oracle check the log of every node. Then retries the checks that the oracle postponed because it had
+    /// not seen enough of the log.
     pub fn run_oracle_checks(&self) {
         for host in self.hosts.iter() {
             host.check_log();
@@ -189,8 +189,8 @@ impl Cluster {
         self.cluster_time_errors_us().count() == self.hosts.len()
     }
 
-    /// Returns whether the cluster time of a synchronised node is ahead of the true time by more than `MAX_CLUSTER_TIME_ERROR_US`.
-    /// The nodes must set such a time back once the wall clocks are right.
+    /// Returns whether any synchronised node's cluster time is more than `MAX_CLUSTER_TIME_ERROR_US` ahead of the true
+    /// time. If so, the nodes must set their cluster time back once the wall clocks are correct.
     pub fn is_cluster_time_ahead(&self) -> bool {
         self.cluster_time_errors_us()
             .any(|error_us| error_us > MAX_CLUSTER_TIME_ERROR_US)
@@ -228,7 +228,7 @@ impl Cluster {
         }
     }
 
-    /// Returns whether all nodes have joined: every node must know all nodes as voters, under their current identities.
+    /// Returns whether all nodes have joined: every node lists every node as a voter, with its current identity.
     pub fn all_nodes_joined(&self) -> bool {
         all_are_voters(&self.hosts)
     }

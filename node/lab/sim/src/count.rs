@@ -1,4 +1,4 @@
-//! Counts operations, faults and checks, to show which of them never happened in the simulations.
+//! Counts operations, faults and checks, to reveal any kind that never happened in the simulations.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

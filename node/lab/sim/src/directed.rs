@@ -1,4 +1,4 @@
-//! Faults that consist of several steps in a certain order, which random faults would hardly ever produce.
+//! Scripted faults with several steps in a fixed order. Random faults would hardly ever produce these sequences.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -47,7 +47,9 @@ fn leader_and_others<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host,
     Some((*leaders.first()?, others))
 }
 
-/// Holds back the followers' answers to a leader's last appends until a new leader has acknowledged a message. Then
+/// Tests that late answers cannot make a deposed leader serve a stale read.
+///
+/// Holds back the followers' answers to the leader's last appends until a new leader has acknowledged a message. Then
 /// sends strong reads to the old leader, and releases the answers one by one.
 pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     let (cluster, network) = (&clients.cluster, &clients.cluster.network);
@@ -84,9 +86,10 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     network.unblock_all();
 }
 
-/// Leaves the leader of five voters with a single follower for a moment. The two must not confirm a read.
+/// In a cluster of five voters, briefly cuts the leader and one follower off from the other nodes. Fails the simulation
+/// if this minority confirms a read.
 async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
-    // Skip this fault if two hosts believe that they lead: the second leader is missing from `others`, and may still
+    // Skip this fault if two hosts believe that they lead. `others` then lacks the second leader, which might still
     // have a majority.
     (others.len() + 1 == cluster.hosts.len()).then_some(())?;
     let (follower, majority) = others.split_first()?;
@@ -114,8 +117,8 @@ async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) ->
     Some(())
 }
 
-/// Checks that a node's read index covers all entries that were committed before. Every strong read depends on the read
-/// index, including backups and `/readyz`, which no simulated client uses.
+/// Checks that a node's read index covers every entry that was committed before the request. All strong reads depend on
+/// the read index. So this check also covers backups and `/readyz`, which no simulated client uses.
 pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     let (host, world) = (&cluster.hosts[host], &cluster.world);
     let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
@@ -137,8 +140,8 @@ pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     }
 }
 
-/// Lets a bare majority commit an entry. Damages the entry on a follower that does not know of the commit yet, and
-/// keeps the other nodes that have the entry down for a while.
+/// Lets a bare majority commit an entry, and damages the entry on a follower that has not learned of the commit. Then
+/// keeps the nodes with an intact copy down for a while.
 pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     let Some((leader, others)) = leader_and_others(cluster, dice).filter(|_| cluster.may_lose_a_node())
     else {
@@ -177,8 +180,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
             damaged.leads() || behind.iter().any(|host| host.leads())
         })
         .await;
-        // Do not restart the nodes if the fault phase has ended (`hurry` is set), because the final checks may keep one
-        // down on purpose.
+        // Do not restart the nodes if the fault phase has ended (`hurry` is set). The final checks sometimes keep a
+        // node down on purpose.
         down()
             .filter(|host| !host.hurry.load(Relaxed))
             .for_each(|host| host.allow_restart());
@@ -186,8 +189,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     cluster.network.unblock_all();
 }
 
-/// Restarts nodes with `--give-up-entry`, as an operator would, if they wait for a member that is gone for good. That is
-/// safe here: a power failure tore their last write, so it was never acknowledged.
+/// Simulates an operator who restarts a node with `--give-up-entry` when the node waits for a permanently lost member.
+/// Giving up the entry is safe here: a power failure tore its write, so it was never acknowledged.
 pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     let doubt = |host: &Arc<Host>| host.replica()?.tail_in_doubt();
     loop {
@@ -206,8 +209,8 @@ pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     }
 }
 
-/// Restarts each node that has no log and finds no cluster, with an updated `cluster.yaml`. The other nodes may have
-/// moved to ports that its old file does not list.
+/// Restarts a node with an updated `cluster.yaml` if it has no log and cannot find the cluster. The other nodes might
+/// have moved to ports that the old file does not list.
 pub(crate) async fn update_blank_nodes(cluster: Cluster) {
     let is_blank = |host: &&Arc<Host>| {
         let has_log = || {

@@ -106,9 +106,9 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries,
-/// locators, the small files beside the log (`lamport`, `peers`, `identity`), and the data folder that contains them.
-/// The node replaces these files as a whole, so it can repeat a failed write later.
+/// Returns whether a node is allowed to continue after a failed disk operation on `path`. This is true only for
+/// summaries, locators, the small files beside the log (`lamport`, `peers`, `identity`), and the data folder that
+/// contains them. The node always replaces these files whole, so it can retry a failed write later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());

@@ -1,8 +1,8 @@
-//! Injects faults into the cluster. Each simulation uses only some kinds of faults. With all kinds at once, the cluster
-//! would never reach some states.
+//! Injects faults into the cluster. Each simulation uses only some kinds of faults, because with all kinds at once the
+//! cluster would never reach certain states.
 //!
-//! The faults never exceed what Raft tolerates. All machines may crash or lose power at once. But a data folder is
-//! deleted only when all nodes have recovered from the previous data loss.
+//! The faults never exceed what Raft tolerates. All machines can crash or lose power at once. But a data folder is
+//! deleted only after all nodes have recovered from the previous data loss.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -40,8 +40,8 @@ impl Faults {
         }
     }
 
-    /// Injects faults until this task is aborted. It does not wait for the end of a fault before it injects the next
-    /// one, so faults may overlap.
+    /// Injects faults until this task is aborted. Faults can overlap, because the next fault starts without waiting for
+    /// the previous fault to end.
     pub(crate) async fn run(self) {
         let faults = Arc::new(self);
         let settings = faults.cluster.world.settings();
@@ -124,7 +124,7 @@ impl Faults {
             Fault::ClockJump => {
                 self.count(Count::ClockJump);
                 let by_us = self.random_clock_jump_us();
-                // Clocks are corrected more often than they are set wrong, so that usually a majority of them agrees.
+                // Correct a clock more often than setting it wrong, so that a majority of the clocks usually agrees.
                 if self.dice.permille(600) {
                     host.clock.reset_to_true_time();
                 } else {
@@ -138,8 +138,8 @@ impl Faults {
                     host.clock.reset_to_true_time();
                     host.clock.jump(by_us);
                 }
-                // Cluster time follows the wall clocks after some seconds. It must return to the true time once they are
-                // corrected.
+                // Wait, because cluster time takes some seconds to follow the wall clocks. Then correct the wall
+                // clocks. Cluster time must then return to the true time.
                 self.sleep_for_fault_duration(12_000).await;
                 for host in self.cluster.hosts.iter() {
                     host.clock.reset_to_true_time();
@@ -156,8 +156,8 @@ impl Faults {
         }
     }
 
-    /// Flips a bit. After [`Fault::Damage`], the node finds the damage at its next start. After [`Fault::Rot`], the node
-    /// keeps running.
+    /// Flips a bit on the host's disk. With [`Fault::Damage`], the node finds the damage at its next start. With
+    /// [`Fault::Rot`], the node keeps running.
     fn damage(&self, host: &Host, fault: Fault) {
         if !self.cluster.may_lose_a_node() {
             return;
@@ -197,8 +197,8 @@ impl Faults {
         self.count(Count::HungDisk);
         host.disk_hangs.store(true, Relaxed);
         let lasts = self.dice.duration_between(10, self.dice.pick(&[2_000, 15_000]));
-        // Stop waiting early if the end of the fault phase has already healed the disk. If this task slept on, the line
-        // after the wait could end a hang that a later scenario injects.
+        // Stop waiting as soon as the disk is healed, which happens when the fault phase ends. Otherwise this task
+        // could wake up during a later scenario, and end the hang that this scenario injected.
         drop(timeout(lasts, until(|| !host.disk_hangs.load(Relaxed))).await);
         host.disk_hangs.store(false, Relaxed);
     }

@@ -20,10 +20,10 @@ pub(crate) enum Feature {
     Cancel,
 }
 
-/// Two features, in the order in which they begin.
+/// Two features, in the order that the test starts them.
 pub(crate) type Pair = [Feature; 2];
 
-/// Any run of this many consecutive seeds covers every pair once.
+/// This many consecutive seeds always cover every pair exactly once.
 pub const SEEDS_FOR_ALL_PAIRS: u64 = 6;
 
 impl Feature {
@@ -56,8 +56,8 @@ impl Feature {
     }
 }
 
-/// Returns the pairs of one seed. Within a pair, a full disk or a cancellation is never swapped into first place,
-/// because no other feature could begin after it.
+/// Returns the pairs that `seed` tests. Each pair is reversed at random, unless that would put `FullDisk` or `Cancel`
+/// first. No other feature could begin after those two.
 pub(crate) fn pairs_of(seed: u64) -> Vec<Pair> {
     let (dice, all) = (Dice::new(seed, "pairs", 0), Feature::ALL);
     let table = (0..all.len()).flat_map(|second| (0..second).map(move |first| [all[first], all[second]]));

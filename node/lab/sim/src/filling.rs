@@ -1,9 +1,9 @@
-//! Fills the disks of a healthy cluster with records to keep and records to delete, and then deletes the latter. Checks
-//! that:
+//! Fills the disks of a healthy cluster with permanent and temporary records, and then deletes the temporary records.
+//! Checks that:
 //!
 //! - Publishing resumes without an operator.
-//! - Every node gets free disk space again and catches up, even a node that was full long before the others.
-//! - Every node has the kept records.
+//! - Every node regains free disk space and catches up, even a node that was full long before the others.
+//! - Every node still has the permanent records.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -21,14 +21,15 @@ const BODY_BYTES: u64 = 2_000;
 const STEP_TIMEOUT: Duration = Duration::from_mins(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(500);
-/// After this many refusals of one message, the disks count as full: by then the cluster has tried other leaders.
+/// The disks count as full once a message has been refused this many times. By then, the cluster has tried other
+/// leaders.
 const REFUSALS_UNTIL_FULL: u32 = 24;
 
 /// What fills the disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FillCause {
     Messages,
-    /// The first nodes have disks of half the size.
+    /// Messages fill the disks, and the disks of the first nodes are half as large as the rest.
     MessagesOnUnequalDisks,
     /// The log grows on large disks, and then another program takes all free space.
     OtherProgram,

@@ -5,9 +5,8 @@
 //! - No node stops because of a full disk.
 //! - When the disks have free space again, the cluster recovers by itself.
 //!
-//! In some runs, the full disks are copy-on-write disks, on which reserved space does not help. Then only the last two
-//! points are checked, because such a node can write nothing until its disk has free space. It must not claim to lead
-//! once it is replaced.
+//! Some runs use copy-on-write disks. Reserved space does not help there, so a node with a full disk can write nothing.
+//! These runs check only the last two points, and that a replaced leader stops claiming to lead.
 
 use std::{sync::Arc, time::Duration};
 
@@ -69,8 +68,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         cluster.hosts[*host].disk().set_copy_on_write(is_copy_on_write);
         cluster.hosts[*host].set_free_bytes(Some(0));
     }
-    // Waits until the first of these disks is full. The others may never fill up, because no more records are committed
-    // once a majority of the disks is full.
+    // Wait only until one of these disks is full. The rest might never fill up, because commits stop once a majority of
+    // the disks is full.
     let some_full = || {
         full.iter()
             .any(|host| cluster.hosts[*host].log_has_disk_space() == Some(false))
@@ -93,8 +92,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }
-        // No log has reported a full disk, so there is nothing to check. The logs still write into their reserved
-        // space, or retention or a work queue has deleted enough records.
+        // No log has reported a full disk, so there is nothing to check. Either the logs are still writing into their
+        // reserved space, or retention or a work queue has freed enough space.
         return free_disks(cluster, &full);
     }
     if is_copy_on_write {
@@ -119,7 +118,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     world.count(Count::RecoversFromFullDisks);
 }
 
-/// Checks that an old leader whose full disk cannot store the new term stops claiming to lead once it has a successor.
+/// Checks that an old leader stops claiming to lead once it has a successor, even if its disk is too full to store the
+/// new term.
 pub async fn check_former_leader(cluster: &Cluster) {
     let is_settled = || {
         let claims = |host: &Arc<Host>| {
@@ -131,8 +131,8 @@ pub async fn check_former_leader(cluster: &Cluster) {
         let [_, .., newest] = &leaders[..] else {
             return true;
         };
-        // Accept two leaders if the newer one has committed nothing in its term, which happens when its disk is full.
-        // Both then report that no majority answers them.
+        // Accept two leaders if the newer leader has committed nothing in its term, as happens when its disk is full.
+        // Both leaders then report that no majority answers them.
         let mut terms = newest.terms.iter();
         !terms.any(|run| run.term == newest.term && run.first_index <= newest.commit_index)
     };
@@ -143,7 +143,8 @@ pub async fn check_former_leader(cluster: &Cluster) {
     }
 }
 
-/// Checks that every node answers publishes and reads while the disks of the nodes `full` are full.
+/// Checks that every node answers publishes and reads while some disks are full. `full` lists the nodes with a full
+/// disk.
 async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, full: &[usize]) {
     let world = &cluster.world;
     for host in 0..cluster.hosts.len() {
@@ -166,8 +167,8 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, f
         } else if !clients.publish_once(host).await {
             return world.fail(format!("n{} did not answer a publish with full disks", host + 1));
         }
-        // A node with a full disk cannot store missing records. So it must answer strong reads only if it already has
-        // all committed records.
+        // A node with a full disk cannot store the records that it lacks. So require an answer to a strong read only if
+        // the node already has all committed records.
         let has_all = || {
             let node = &cluster.hosts[host];
             let applied = node.replica().map_or(0, |replica| replica.applied_index() + 1);
@@ -193,7 +194,7 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, f
     }
 }
 
-/// Returns whether the node can answer a strong read, or says that it cannot because its disk is full.
+/// Tries a strong read at the node. Returns true if the read succeeds, or if its error says that the disk is full.
 async fn reads_or_names_full_disk(cluster: &Cluster, host: usize) -> bool {
     let Some(replica) = cluster.hosts[host].replica() else {
         return false;

@@ -1,11 +1,12 @@
-//! Fills the disks of a healthy cluster with the jobs of a queue, and only then starts its workers. The seed chooses
-//! the queue's settings, the sizes of jobs and results, the worker, and what else happens meanwhile. Checks that:
+//! Fills the disks of a healthy cluster with the jobs of a queue, and only then starts the workers. The seed chooses
+//! the queue's settings, the sizes of jobs and results, the kind of worker, and any concurrent activity. Checks that:
 //!
 //! - An operator's commands for the queue work on full disks.
 //! - Every job ends, even after failing or reconnecting workers have used up the disk reserve.
-//! - Each done job has its result, or says why not. From log format 5 on, that holds for ten seconds after its end.
-//! - Publishing resumes without an operator. The exception is a log before format 5 whose space large results have
-//!   taken.
+//! - Each done job has its result, or reports why the result is missing. In log format 5 or later, this is guaranteed
+//!   for ten seconds after the job ends.
+//! - Publishing resumes without an operator, unless the log format is older than 5 and large results have filled the
+//!   disks.
 
 mod results;
 mod worker;
@@ -36,26 +37,27 @@ use crate::{
 };
 
 const QUEUE: &str = "jobs";
-/// The topic of a publisher that takes all the space that the queue frees.
+/// The topic of a competing publisher, which uses up any disk space that the queue frees.
 const NEIGHBOUR_TOPIC: &str = "logs";
 /// A large topic that is never deleted. To reclaim the space that the workers use, log cleaning must copy this topic.
-/// Its usual rules would never copy so much data for so little gain.
+/// Under its usual rules, log cleaning would never copy so much data to free so little space.
 const ARCHIVE_TOPIC: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
 /// One in this many seeds has the `ARCHIVE_TOPIC` topic. These seeds take longer.
 const SEEDS_PER_ARCHIVE: u64 = 20;
 const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
-/// The timeout of one request with all its repeats, and of the whole backlog.
+/// `STEP_TIMEOUT` limits one request with all its retries. `BACKLOG_TIMEOUT` limits the processing of the whole
+/// backlog.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 const BACKLOG_TIMEOUT: Duration = Duration::from_mins(3);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(200);
-/// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs may be
-/// waiting for its disk space.
+/// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs might
+/// need the disk space that it occupies.
 const NEIGHBOUR_LIFETIME: Duration = Duration::from_secs(40);
-/// How long workers write without ending any job, in the seeds that test this. The time is enough to use up their part of
-/// the reserve.
+/// In some seeds, the workers first cause writes for this long without ending any job. That is long enough to use up
+/// their part of the disk reserve.
 const WASTED_WRITES_DURATION: Duration = Duration::from_secs(6);
 
 /// Creates the cluster of this scenario.
@@ -67,8 +69,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        // Set the reserve explicitly, because a group's history must fit into it. The simulated disks are small, but
-        // that history is as large as on a real node.
+        // Set the reserve's size explicitly, because a group's history must fit into the reserve. The simulated disks
+        // are small, but the history is as large as on a real node.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
@@ -127,7 +129,7 @@ struct Scenario<'a> {
     jobs: Cell<u64>,
 }
 
-/// Repeats a request until it succeeds. Fails if the cluster cannot do `what`.
+/// Retries a request until it succeeds. After a timeout, returns an error that names the action `what`.
 async fn retry_until_ok<T, E>(what: &str, request: impl AsyncFn() -> Result<T, E>) -> Result<T, String> {
     let repeated = async {
         loop {
@@ -228,7 +230,7 @@ impl Scenario<'_> {
         changes.keep_done_ms = dice.pick(&[None, None, Some(0), Some(3_000)]);
         let group = &mut changes.group;
         // Allow practically unlimited deliveries, so that a job becomes dead only when its worker rejects it. The
-        // simulated operator then need not look for dead jobs often.
+        // simulated operator can then check for dead jobs less often.
         (group.ack_timeout_ms, group.max_deliveries) = (Some(2_000), Some(1_000_000));
         group.backoff_ms = Some(vec![dice.pick(&[0, 300, 1_500])]);
         if dice.permille(500) {
@@ -376,7 +378,8 @@ impl Scenario<'_> {
         let Ok(counts) = timeout(BACKLOG_TIMEOUT, Box::pin(end)).await else {
             return Err(format!("a queue on full disks is not worked off: {last:?}"));
         };
-        // Allow one job more than was counted, because the last job may be stored although its publish got no answer.
+        // Allow one more job than was counted. The last job might have been stored even though its publish got no
+        // answer.
         let ended = counts.done + counts.cancelled;
         if counts.lost > 0 || !(self.jobs.get()..=self.jobs.get() + 1).contains(&ended) {
             return Err(format!("{} jobs have ended as {counts:?}", self.jobs.get()));

@@ -1,11 +1,11 @@
 //! Fuzzes the client port of healthy nodes. A session is everything that a client sends on one connection.
 //!
-//! A node must not panic, and must answer every command exactly once. It must close the connection after the session.
-//! It may close it earlier only if it tells the client the reason, or if the session begins like an HTTP request. To
-//! such a session, it sends no answer.
+//! A node must not panic, must answer every command exactly once, and must close the connection after the session. It
+//! is allowed to close the connection earlier in two cases: it tells the client the reason, or the session begins like
+//! an HTTP request. In the HTTP case, the node sends no answer.
 //!
-//! This module has its own code to find the end of each command. With the node's code, it could not detect errors in
-//! that code.
+//! This module uses its own code to find the end of each command. If it reused the node's parser, it could not detect
+//! bugs in that parser.
 
 use std::time::Duration;
 
@@ -79,8 +79,7 @@ const TOKENS: [&str; 32] = [
     "%",
 ];
 
-/// Sends mutated sessions one after the other, each to a random node. `sessions` is how many it sends, unless the
-/// simulation fails earlier.
+/// Sends `sessions` mutated sessions one after the other, each to a random node. Stops early if the simulation fails.
 pub(crate) async fn run(cluster: &Cluster, corpus: &[Vec<u8>], sessions: u64) {
     let dice = Dice::new(cluster.world.seed(), "fuzz", 0);
     for session in 0..sessions {
@@ -205,7 +204,7 @@ fn split_randomly(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
 /// Returns the number of answers that a node must send if it receives `bytes` on a new connection.
 fn expected_answer_count(bytes: &[u8]) -> usize {
     let (mut rest, mut owed, mut is_first) = (bytes, 0, true);
-    // How many commands still belong to a batch.
+    // The number of commands that remain in the current batch.
     let mut parts = 0;
     loop {
         let Some(end) = rest.iter().position(|byte| *byte == b'\n') else {

@@ -38,7 +38,7 @@ use crate::{
     world::{World, oracle::Cursor},
 };
 
-/// How long a node may take to stop by itself. After this time, its process is killed.
+/// Timeout for an orderly shutdown of a node. After that, its process is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node must end within this time after its disk failed. Otherwise the simulation fails.
 const DISK_FAILURE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,8 +67,8 @@ pub struct Host {
     pub first_log_format: AtomicU32,
     /// Whether this node's `cluster.yaml` has a shorter retention than the files of the other nodes.
     pub has_stale_file: AtomicBool,
-    /// Overrides the size of the log's reserve, unless it is 0. A log file is then four times as large as the reserve, as on
-    /// a real node.
+    /// The size of the log's reserve in bytes, or 0 for the default. If set, each log file is four times this size, the
+    /// same ratio as on a real node.
     pub reserve_bytes: AtomicU64,
     pub index: usize,
     pub name: String,
@@ -77,16 +77,15 @@ pub struct Host {
     disk: Mutex<MemoryDisk>,
     /// Maximum duration of a disk sync, in milliseconds.
     pub sync_ms: AtomicU64,
-    /// Whether the log's writer waits for the disk.
+    /// While this is true, the disk hangs: the log's writer is blocked.
     pub disk_hangs: AtomicBool,
-    /// Whether the crash that [`Self::die_after_disk_steps`] plans is a power failure. Otherwise, only the process
-    /// ends.
+    /// True if the crash planned by [`Self::die_after_disk_steps`] is a power failure. False if only the process ends.
     step_takes_power: AtomicBool,
-    /// Whether the disk was full while the node was starting. Only in this case may the node end because of a full
+    /// Whether the disk was full while the node was starting. Only then is the node allowed to exit because of a full
     /// disk.
     excused: AtomicBool,
     is_full: AtomicBool,
-    /// The damage that the simulation did to the node's log. `None` once it no longer matters.
+    /// The bit flip that the simulation injected into the node's log. `None` once the node has recovered from it.
     damaged: Mutex<Option<Damage>>,
     /// Like `damaged`, for any file other than the log.
     damaged_file: Mutex<Option<DamagedFile>>,
@@ -122,8 +121,8 @@ struct RunningNode {
     written: CancellationToken,
 }
 
-/// Drops a host's node when the simulation ends. The node refers to its host and to the network, so this reference
-/// cycle would otherwise keep all three in memory.
+/// Drops a host's node when the simulation ends. This breaks a reference cycle: the node refers to its host and to the
+/// network, so all three would otherwise leak.
 struct NodeGuard<'a>(&'a Host);
 
 impl Drop for NodeGuard<'_> {
@@ -224,7 +223,7 @@ impl Host {
         Some(self.session()?.report().ok()?.status())
     }
 
-    /// Returns the functions of the node's current process with which an operator changes the members.
+    /// Returns the handle for changing the cluster's members through the node's current process.
     pub fn operator(&self) -> Option<Arc<Operator>> {
         let running = self.running.lock();
         let running = running.as_ref()?;
@@ -236,8 +235,8 @@ impl Host {
         Some(self.running.lock().as_ref()?.cluster_clock.clone())
     }
 
-    /// Returns how many messages arrived at a Lamport time that was not later than their send time. Returns 0 after a
-    /// disk failure, because such messages are allowed then.
+    /// Returns how many messages violated Lamport order: their receive time was not later than their send time. Returns
+    /// 0 after a disk failure, because violations are allowed then.
     pub fn lamport_violations(&self) -> u64 {
         let running = self.running.lock().clone();
         let healthy = running.filter(|running| running.process.disk_failure().is_none());
@@ -245,7 +244,7 @@ impl Host {
         lamport.map_or(0, |lamport| lamport.violation_count())
     }
 
-    /// Adds the number of times that this process suspected a failed leader to the simulation's counter.
+    /// Adds this process's `leaders_suspected` counter to the simulation's total.
     fn count_suspicions(&self, running: &RunningNode) {
         if let Some(counters) = running.broker.lock().as_ref().map(|broker| broker.counters()) {
             let many = counters.leaders_suspected.load(Relaxed);
@@ -405,7 +404,8 @@ impl Host {
         }
     }
 
-    /// Fails the simulation if the node ended by itself without a disk fault, or if its error does not name the file.
+    /// Checks a node that exited on its own. Fails the simulation if no disk fault explains the exit, or if the node's
+    /// error does not name the file.
     fn check_spontaneous_exit(&self, process: &SimProcess, outcome: Result<(), String>) -> ProcessEnd {
         let text = outcome.err().unwrap_or_else(|| "no error".to_owned());
         say!(self.world, self.name, "ended by itself: {text}");
@@ -427,15 +427,16 @@ impl Host {
         ProcessEnd::Kill
     }
 
-    /// Fails the simulation, because the node kept running after a failed disk operation. A node must end then, because
-    /// it no longer knows what is on the disk.
+    /// Fails the simulation because the node kept running after a failed disk operation. The node must exit, since it
+    /// can no longer be sure what is on the disk.
     fn fail_for_surviving(&self, op: DiskOp) -> ProcessEnd {
         self.world
             .fail(format!("{} continued after a failed {op:?}", self.name));
         ProcessEnd::Kill
     }
 
-    /// Removes the ended process, and changes the disk as `end` says.
+    /// Removes the ended process, and applies the effect of `end` to the disk. For example, a power loss discards
+    /// unsynced writes.
     async fn remove_ended(&self, running: &RunningNode, end: ProcessEnd) {
         let silent = matches!(end, ProcessEnd::PowerLoss | ProcessEnd::Wipe);
         say!(self.world, self.name, "ends: {end:?}");

@@ -1,10 +1,10 @@
-//! Checks how a cluster without other faults behaves when disks hang:
+//! Checks how a cluster without other faults behaves when one node's disk hangs:
 //!
-//! - If one disk hangs, the other nodes store messages under a leader of their own.
-//! - The cluster's health verdict reports the node's hanging disk and does not count on that node. This holds even if
-//!   the verdict uses only the leader's status.
-//! - The node is not ready, and refuses publishes instead of keeping them waiting.
-//! - When the disk works again, the node comes back without a restart.
+//! - The other nodes keep storing messages, with one of them as the leader.
+//! - The cluster's health verdict reports the hanging disk and treats that node as unavailable, even if the verdict is
+//!   based only on the leader's status.
+//! - The affected node is not ready, and refuses publishes instead of keeping them waiting.
+//! - When the disk works again, the node recovers without a restart.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -21,7 +21,7 @@ use crate::{
     wait::PROGRESS_TIMEOUT,
 };
 
-/// The time in which a cluster must have noticed the disk, and replaced its leader.
+/// Timeout for the cluster to detect the hanging disk and replace its leader.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(14);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -14,8 +14,8 @@ use wiber_sim::{
 };
 use wiber_state::mutant::Mutant;
 
-/// A run with at least this many seeds must show every kind of fault and check. Fewer seeds may miss a rare kind by
-/// chance.
+/// A run with at least this many seeds must trigger every kind of fault and check. A shorter run can miss a rare kind
+/// by chance.
 const RUNS_THAT_MUST_SHOW_ALL: u64 = 150;
 
 /// Simulate clusters with faults and check their guarantees. Without options, run until stopped or until a check fails
@@ -132,7 +132,7 @@ struct Shared {
     done: AtomicU64,
     stop: AtomicBool,
     counters: Counters,
-    /// For each counter, the number of seeds in which it was not zero.
+    /// For each counter, how many seeds incremented it at least once.
     seeds: Counters,
     failed: Mutex<Option<(u64, String)>>,
 }

@@ -62,7 +62,8 @@ fn check_stays_removed(cluster: &Cluster, host: &Host, without: &Members) {
     }
 }
 
-/// Requests a change from the leader, whoever that is, until it is complete. Returns `None` after the time `until`.
+/// Sends a membership change to the current leader, and retries until the change is complete. Returns `None` if the
+/// deadline `until` passes first.
 async fn request(cluster: &Cluster, action: Action, id: &str, until: Option<Instant>) -> Option<Members> {
     let mut request = ChangeRequest {
         action,
@@ -73,7 +74,8 @@ async fn request(cluster: &Cluster, action: Action, id: &str, until: Option<Inst
         again: false,
     };
     loop {
-        // Give each request a deadline and then look for the leader again, because a deposed leader may never answer.
+        // Give each request a deadline, because a deposed leader might never answer. After the deadline, look for the
+        // leader again.
         let deadline = until.unwrap_or_else(|| Instant::now() + REMOVAL_TIMEOUT);
         if let Some(answer) = ask_leader(cluster, &request, deadline).await {
             say!(cluster.world, "members", "{action:?} {id}: {answer:?}");
@@ -110,8 +112,8 @@ async fn ask_leader(
     });
     let answer = timeout_at(deadline, &mut change).await;
     change.abort();
-    // If the process ended or timed out, return `NotLeader` so that the caller retries. The change may have been made
-    // already.
+    // If the process ended or the request timed out, return `NotLeader` so that the caller retries. The change might
+    // already have been applied.
     Some(
         answer
             .ok()

@@ -1,5 +1,5 @@
-//! Gives the mutants (deliberate bugs) of [`wiber_state::mutant`] their command-line names, and chooses the settings
-//! that expose each.
+//! Defines the command-line names of the mutants (deliberate bugs) in [`wiber_state::mutant`], and chooses the settings
+//! that expose each mutant.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{
     settings::{Fault, Nats, Settings, StuckCause, Sweeps, Tasks},
 };
 
-/// The broken invariants that the simulated clients expose. The tests of `wiber-state` cover all invariants.
+/// The invariants whose violation the simulated clients can expose. The tests of `wiber-state` cover all invariants.
 const INVARIANTS: [(&str, Invariant); 3] = [
     ("cards-miscounted", Invariant::Cards),
     ("key-stays-locked", Invariant::Locks),
@@ -60,7 +60,8 @@ fn needs_format_2(mutant: Mutant) -> bool {
     )
 }
 
-/// Returns the faults that expose the mutant, and the longest pause between them. `None` if it has a scenario or a test of its own.
+/// Returns the faults that expose the mutant, and the longest pause between faults. Returns `None` if a dedicated
+/// scenario or test exposes the mutant.
 fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
     Some(match mutant {
         Mutant::NoFsyncBeforeAck | Mutant::VoteNotSynced => {
@@ -185,7 +186,7 @@ fn exposing_pairs(mutant: Mutant) -> Option<&'static [Pair]> {
     })
 }
 
-/// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
+/// Chooses settings that exercise the guarantee that `mutant` breaks, so that one of the first seeds detects the bug.
 pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) {
     if let Some(pairs) = exposing_pairs(mutant).filter(|_| !settings.pairs.is_empty()) {
         settings.use_steps(Sweeps::Usual);

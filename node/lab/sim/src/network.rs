@@ -70,12 +70,12 @@ struct HostState {
     listening: Option<NodeServices>,
     /// Delivers datagrams to the host's current process.
     inbox: Option<mpsc::Sender<ReceivedDatagram>>,
-    /// True from a power failure until the machine runs again. During this time, peers do not notice that their
-    /// connections are broken.
+    /// True from a power failure until the machine restarts. Meanwhile, peers do not notice that their connections to
+    /// it are broken.
     silent: bool,
     /// Whether a firewall refuses new connections to the host.
     rejects: bool,
-    /// How often the node was started on another port than before.
+    /// How many times the node has moved to a new port.
     moves: u16,
     /// The speed of each connection towards the host. `None` if it has no limit.
     bytes_per_s: Option<u64>,
@@ -117,7 +117,7 @@ impl Network {
         }))
     }
 
-    /// Returns the transport with which the node `from` connects to other nodes.
+    /// Returns the transport that the node `from` uses to connect to other nodes.
     pub fn endpoint(&self, from: usize) -> Arc<dyn Transport> {
         Arc::new(Endpoint {
             network: self.clone(),
@@ -125,7 +125,7 @@ impl Network {
         })
     }
 
-    /// Gives the host another port. Running nodes know its old port.
+    /// Moves the host to a new port. Nodes that are already running still have the old port in their configuration.
     pub fn move_host(&self, host: usize) {
         self.0.state.lock().hosts[host].moves += 1;
     }
@@ -141,8 +141,8 @@ impl Network {
         let mut state = self.0.state.lock();
         state.hosts[host].listening = Some(listening);
         if std::mem::take(&mut state.hosts[host].silent) {
-            // The host is back, so reset the connections that its power failure broke. The peers notice the break only
-            // now.
+            // The host is running again, so reset the connections that its power failure broke. Only now do the peers
+            // notice that those connections are dead.
             let pipes = state.pipes.clone();
             drop(state);
             for pipe in pipes
@@ -154,8 +154,8 @@ impl Network {
         }
     }
 
-    /// Makes a host unreachable before its process ends. If `silent` is true, the peers do not notice this, as in a
-    /// power failure.
+    /// Makes a host unreachable before its process ends. If `silent` is true, the peers are not notified, which
+    /// simulates a power failure.
     pub fn unlisten(&self, host: usize, silent: bool) {
         let mut state = self.0.state.lock();
         state.hosts[host].listening = None;
@@ -179,7 +179,8 @@ impl Network {
         Some(near)
     }
 
-    /// Opens a session at the node at `host`, as a port would get it. Returns `None` if that node is not running.
+    /// Opens a broker session with `rights` at the node `host`, like the session that a port opens for a client.
+    /// Returns `None` if that node is not running.
     pub fn session(&self, host: usize, rights: Rights) -> Option<Session> {
         let listening = self.0.state.lock().hosts[host].listening.clone()?;
         Some(listening.broker.session(rights))
@@ -203,7 +204,7 @@ impl Network {
         self.0.state.lock().blocked[from][to] = true;
     }
 
-    /// Lets the oldest held-back answer from the host `from` to the host `to` pass.
+    /// Delivers the oldest held-back answer from the host `from` to the host `to`.
     pub fn release_answer(&self, from: usize, to: usize) {
         let pipes = self.0.state.lock().pipes.clone();
         let is_answers = |pipe: &&Arc<Pipe>| (pipe.from, pipe.to, pipe.dialled) == (from, to, from);
@@ -212,12 +213,13 @@ impl Network {
         }
     }
 
-    /// Returns how often all partitions were ended.
+    /// Returns how many times `unblock_all` has been called.
     pub fn heal_count(&self) -> u64 {
         self.0.state.lock().healings
     }
 
-    /// Ends all partitions. The held-back frames are then delivered, or their connection breaks as after a timeout.
+    /// Ends all partitions. Each connection with held-back frames then either delivers them or is reset, chosen at
+    /// random. The reset simulates a timeout.
     pub fn unblock_all(&self) {
         let pipes = {
             let mut state = self.0.state.lock();
@@ -260,7 +262,8 @@ impl Network {
         self.0.state.lock().hosts[host].sent_bytes
     }
 
-    /// Counts a frame, and returns how long it occupies a slow connection.
+    /// Adds `bytes` to the total sent to the host `to`. Returns the frame's transmission time, or `None` if the host
+    /// has no speed limit.
     fn transmit(&self, to: usize, bytes: u64) -> Option<Duration> {
         let host = &mut self.0.state.lock().hosts[to];
         host.sent_bytes += bytes;

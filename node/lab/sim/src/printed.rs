@@ -23,9 +23,9 @@ struct TraceLogger(World);
 
 /// Writes this thread's log messages into the trace until the guard is dropped.
 pub(crate) fn install(world: &World) -> DefaultGuard {
-    // Register a second, silent subscriber. While only one subscriber exists, `tracing` lets the first thread that
-    // reaches a log statement decide for all threads whether the statement is enabled. A thread without a trace would
-    // disable it for all.
+    // Register a second, silent subscriber. With only one subscriber, `tracing` lets the first thread that reaches a
+    // log statement enable or disable that statement for all threads. A thread without a trace would then disable it
+    // for every thread.
     static SILENT_SUBSCRIBER: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
     SILENT_SUBSCRIBER.get_or_init(|| {
         Registry::default()

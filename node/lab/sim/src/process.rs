@@ -36,11 +36,11 @@ pub enum Death {
     AtAwait,
     /// The process crashed during a disk operation, after the planned number of changes to the disk.
     AtDiskStep,
-    /// The process crashed after the step of cleaning that `count` stands for.
+    /// The process crashed after a step of log cleaning. `count` identifies the step.
     InCleaning { count: Count, takes_power: bool },
 }
 
-/// A crash, and a function that tells whether its moment has come.
+/// A planned crash, and a function that returns true when it is time to crash.
 type PlannedDeath = (Death, Box<dyn FnMut() -> bool + Send>);
 
 pub struct SimProcess {
@@ -60,7 +60,7 @@ struct State {
     dead: Option<Death>,
     killed: bool,
     disk_failure: Option<DiskOp>,
-    /// The first disk failure after which the process must end.
+    /// The first fatal disk failure. The process must exit after it.
     last_failure: Option<DiskOp>,
     polls_left: Option<u64>,
     waiting: Vec<Waker>,
@@ -125,7 +125,7 @@ impl SimProcess {
         }
     }
 
-    /// Records that a disk operation failed. If the operation may not be tried again, the process must end.
+    /// Records that a disk operation failed. Unless `may_be_tried_again` is true, the process must now exit.
     pub fn record_disk_failure(&self, op: DiskOp, may_be_tried_again: bool) {
         let mut state = self.state.lock();
         state.disk_failure.get_or_insert(op);
@@ -139,8 +139,8 @@ impl SimProcess {
         self.state.lock().disk_failure
     }
 
-    /// Waits until the process has run for the time `longest` after a disk failure that should have ended it. Returns
-    /// the failed disk operation. Pauses do not count.
+    /// Returns only if the process wrongly keeps running for `longest` after a fatal disk failure. Time spent paused
+    /// does not count. Returns the failed disk operation.
     pub async fn survived_disk_failure(&self, longest: Duration) -> DiskOp {
         let op = loop {
             if let Some(op) = self.state.lock().last_failure {

@@ -1,9 +1,12 @@
-//! Brings a queue with jobs in every state back from a backup, as `wiber restore --topic` does. Some restores are abandoned first.
-//! Between the requests, leaders fail, nodes start from snapshots, and the disks become full.
+//! Restores a queue from a backup, like `wiber restore --topic`. The queue has jobs in every state. Some restores are
+//! abandoned before one completes. Between the requests, leaders fail, nodes start from snapshots, and the disks fill
+//! up. Checks that:
 //!
-//! - An unfinished restore takes no job and delivers none. It shows a job as it was, or not at all.
-//! - An abandoned restore leaves nothing, also on full disks.
-//! - After a complete restore, every node shows the jobs of the backup. The undone ones run once, and no others.
+//! - During an unfinished restore, the queue accepts and delivers no jobs. A job is either shown as it was in the
+//!   backup, or not at all.
+//! - An abandoned restore leaves nothing behind, even on full disks.
+//! - After a complete restore, every node shows the jobs of the backup. Each unfinished job runs once, and no other job
+//!   runs.
 
 mod backup;
 mod jobs;
@@ -40,7 +43,7 @@ use crate::{
 };
 
 const QUEUE: &str = "mails";
-/// The timeout of one attempt, and of a request with all its repeats.
+/// `ANSWER_TIMEOUT` limits one attempt. `REQUEST_TIMEOUT` limits a request with all its retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -55,7 +58,7 @@ enum RestoreEnd {
     Interrupted,
     /// The command gives up because all disks are full.
     FullDisks,
-    /// The command is killed, and the next restore takes the topics over.
+    /// The command is killed. The next restore then takes over its unfinished topics.
     Killed,
     /// The command is killed, and an operator deletes the queue.
     Deleted,
@@ -118,7 +121,7 @@ struct Restorer<'a> {
     dice: Dice,
 }
 
-/// Returns `None` if the node does not answer.
+/// Sends a batch of restore records to `host`, and returns the result. Returns `None` if the node does not answer.
 async fn send(host: &Host, records: &[Record]) -> Option<Result<Standing, RestoreError>> {
     let (session, process) = (host.session()?, host.process()? as Arc<dyn runtime::Process>);
     let batch = Batch {
@@ -179,14 +182,14 @@ impl Restorer<'_> {
                 self.commit(&[export.abort_record(token)]).await?;
             }
         }
-        // Resend earlier requests of the abandoned restore: late copies must not revive it.
+        // Resend earlier requests of the abandoned restore, to check that a late request does not revive the restore.
         for late in [&first[..], &unsent[0]] {
             if let Some(Ok(standing)) = send(self.any_host(), late).await {
                 return Err(format!("an abandoned restore goes on as {standing:?}"));
             }
         }
         // While the disks are full, check only a majority of the nodes. Only a majority uses its disk reserve to store
-        // the deletion, so the other nodes may not have applied it yet.
+        // the deletion, so the remaining nodes might not have applied it yet.
         let nodes = self.cluster.hosts.len();
         if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;
@@ -199,7 +202,7 @@ impl Restorer<'_> {
         &self.cluster.hosts[self.dice.index(self.cluster.hosts.len())]
     }
 
-    /// Repeats a request until a node has committed it. Sometimes two copies are under way.
+    /// Retries a request until a node has committed it. Sometimes sends it twice concurrently.
     async fn commit(&self, records: &[Record]) -> Checked<Standing> {
         let (began, mut reason) = (Instant::now(), "no answer".to_owned());
         while began.elapsed() < REQUEST_TIMEOUT {
@@ -262,8 +265,8 @@ impl Restorer<'_> {
                 cluster.heal();
             }
             _ => {
-                // Make all nodes delete the start of their logs first. The node whose disk is wiped below then has to
-                // get the unfinished restore from a snapshot.
+                // First make all nodes delete the start of their logs. This forces the node that is wiped below to
+                // receive the unfinished restore in a snapshot.
                 let end = leader.replica().map(|replica| replica.applied_index());
                 let is_cut =
                     |host: &Arc<Host>| host.replica().and_then(|of| Some(of.log().purged()?.1)) >= end;

@@ -1,8 +1,8 @@
-//! Restores the data folders of some nodes from an earlier copy, which no Raft cluster tolerates: the nodes have
-//! forgotten messages and votes. They may not overwrite what other nodes have committed, and no two nodes may serve
-//! different records.
+//! Restores the data folders of some nodes from an earlier copy. These nodes have then forgotten messages and votes,
+//! which Raft does not tolerate. Even so, they must not overwrite entries that other nodes have committed, and no two
+//! nodes must serve different records.
 //!
-//! The general oracle assumes one history, so this scenario has checks of its own.
+//! The general oracle assumes a single history, so this scenario has its own checks.
 
 use std::{
     cell::Cell,
@@ -34,7 +34,7 @@ const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of one read from a node's log, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
-/// What the nodes reported and clients were told.
+/// The messages that were acknowledged to clients, and the entries that the nodes committed.
 #[derive(Default)]
 struct Observations {
     /// The text of each acknowledged message.
@@ -160,7 +160,8 @@ impl Scenario<'_> {
         out.contains(&true)
     }
 
-    /// Publishes some messages through random nodes. With retention, there are often enough to delete all earlier ones.
+    /// Publishes some messages through random nodes. With retention on, often publishes so many that retention deletes
+    /// all earlier messages.
     async fn publish_some(&self) {
         let most = if self.has_retention { 250 } else { 30 };
         for _ in 0..self.dice.between(3, most) {
@@ -253,7 +254,7 @@ impl Scenario<'_> {
         }
     }
 
-    /// Reads the topic from all nodes, and checks that none returns another record for an offset.
+    /// Reads the topic from all nodes, and checks that they return the same record for each offset.
     async fn compare_clients_view(&self) {
         let mut by_offset: BTreeMap<String, (&str, String)> = BTreeMap::new();
         for (at, host) in self.cluster.hosts.iter().enumerate() {
@@ -283,8 +284,8 @@ impl Scenario<'_> {
         }
     }
 
-    /// Checks that if two nodes committed different entries at the same index, one of them is out of service. `out` says
-    /// which nodes are out of service.
+    /// Checks that no two serving nodes have committed different entries at the same index. `out[i]` is true if node
+    /// `i` is out of service.
     fn check_single_history(&self, out: &[bool]) {
         let known = self.known.lock();
         let hosts = self.cluster.hosts.iter().zip(out);

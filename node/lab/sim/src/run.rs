@@ -61,7 +61,7 @@ pub struct Outcome {
     pub trace_lines: u64,
     pub trace: String,
     pub simulated: Duration,
-    /// Whether nothing of the simulation stays in memory.
+    /// True if all memory of the simulation was freed when it ended.
     pub is_freed: bool,
 }
 
@@ -103,7 +103,7 @@ pub fn pairs(plan: Plan) -> Outcome {
     })
 }
 
-/// Brings a queue back from a backup, as `wiber restore --topic` does.
+/// Simulates restoring a queue from a backup, like `wiber restore --topic`.
 pub fn restore_queue(plan: Plan) -> Outcome {
     in_own_thread(move || {
         run_with(Settings::with_restores(plan.seed), plan, async |world| {
@@ -120,8 +120,8 @@ pub fn restore_queue(plan: Plan) -> Outcome {
     })
 }
 
-/// Runs a simulation in a new thread, because the setting for tiny sweeps (deletions in very small steps) cannot be
-/// turned off again within a thread.
+/// Runs a simulation in a new thread. Once tiny sweeps (deletions in very small steps) are turned on in a thread, they
+/// cannot be turned off, so they would affect later simulations.
 fn in_own_thread(simulate: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     std::thread::spawn(simulate)
         .join()
@@ -180,7 +180,7 @@ pub fn filling(plan: Plan) -> Outcome {
     })
 }
 
-/// Fills the disks with the jobs of a queue, and works it off.
+/// Fills the disks with the jobs of a queue, and then processes all the jobs.
 pub fn full_queue(plan: Plan) -> Outcome {
     run_in(plan, async |world| {
         let cluster = full_queue::cluster(world);
@@ -203,8 +203,8 @@ pub fn with_healthy_cluster(seed: u64, size: u16, what: impl AsyncFnOnce(&Cluste
     run_healthy(seed, make, what)
 }
 
-/// Calls `what` with a healthy cluster of `size` nodes that have the word `network` in their configuration. Every frame
-/// between two nodes takes `distance_ms`, and every sync up to `sync_ms`.
+/// Calls `what` with a healthy cluster of `size` nodes, configured with the given `network` setting. Every frame
+/// between two nodes takes `distance_ms`, and every disk sync takes up to `sync_ms`.
 pub fn with_distant_cluster(
     seed: u64,
     network: NetworkKind,
@@ -382,8 +382,8 @@ async fn run_full_simulation(world: &World) {
 async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
     let was_ahead = cluster.is_cluster_time_ahead();
-    // While a node rejoins after its disk was deleted, all other nodes may be needed for a majority. So none of them is
-    // stopped.
+    // Stop no node while another node is rejoining with an empty disk, because a majority might need all the remaining
+    // nodes.
     let absent = (dice.permille(500) && cluster.may_lose_a_node()).then(|| dice.index(cluster.hosts.len()));
     if let Some(absent) = absent {
         let host = &cluster.hosts[absent];
@@ -418,8 +418,8 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     cluster.heal();
-    // Wait for any membership change to end: the scenarios below need a stable leader, and the operator may still be
-    // removing the leader.
+    // Wait for any membership change to end. The scenarios below need a stable leader, and the operator might still be
+    // removing the current leader.
     if timeout(PROGRESS_TIMEOUT, until(|| !cluster.is_changing.load(Relaxed)))
         .await
         .is_err()
@@ -470,7 +470,8 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     settle::run(cluster, clients, was_ahead).await;
 }
 
-/// Asks one leader after the other to switch a log in format 3 or later to the newest one, as `wiber switch-format` does. Never ends.
+/// Keeps asking the current leader to switch the log to the newest format, like `wiber switch-format`. Asks only if the
+/// log is in format 3 or later. Never returns.
 async fn switch_format(cluster: &Cluster) {
     let Some(delay) = cluster.world.settings().switches_after else {
         return std::future::pending().await;

@@ -24,13 +24,13 @@ pub(crate) enum Nats {
     Clients,
     /// Like `Clients`, with the clients for the stream features of log format 3.
     Shop,
-    /// Like `Clients`, and after the other faults a follower cannot write.
+    /// Like `Clients`. In addition, after the other faults have ended, one follower is made unable to write.
     StuckFollower(StuckCause),
     /// The scenario of [`crate::full_work_queue`] replaces all clients and faults.
     FullWorkQueue,
 }
 
-/// How a simulation uses the queue whose jobs clients name by their ids.
+/// The variant of the simulation whose clients refer to a queue's jobs by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tasks {
     Plain,
@@ -40,12 +40,13 @@ pub(crate) enum Tasks {
     WithDeletions,
 }
 
-/// How much of a long operation, such as a large deletion, one log entry performs in a simulation with steps and
-/// children.
+/// How much work one log entry does for a long operation, such as a large deletion. Applies to simulations with steps
+/// and children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweeps {
     Usual,
-    /// Cancelling a few children or deleting a small queue takes several entries, as it does for thousands of jobs.
+    /// Even cancelling a few children or deleting a small queue takes several entries. A real node needs several
+    /// entries only for thousands of jobs.
     Tiny,
 }
 
@@ -62,27 +63,28 @@ pub(crate) struct Settings {
     /// The node whose `cluster.yaml` has a shorter retention.
     pub stale_node: Option<usize>,
     pub window: WindowLimits,
-    /// The faults from which the injector picks at random. Frequent faults are listed several times.
+    /// The injector picks faults from this list at random. A fault that is listed several times is picked more often.
     pub faults: Vec<Fault>,
     /// The longest pause between two faults.
     pub fault_pause_ms: u64,
     /// When clients begin to use log format 2, counted from the first fault. `None` if the log stays in format 1.
     pub format_2_after: Option<Duration>,
-    /// The log format in which the cluster begins.
+    /// The cluster's initial log format.
     pub first_log_format: u32,
     /// When an operator switches a log in format 3 or later to the newest format, counted from the first fault.
     pub switches_after: Option<Duration>,
     /// When the workers start. They replace most other clients. `None` if there are no workers.
     pub workers_after: Option<Duration>,
-    /// When the users of queues, who replace most other clients, cause the switch to log format 4. `None` if there are none.
+    /// The delay until the queue clients trigger the switch to log format 4. They replace most other clients. `None` if
+    /// the simulation has no queue clients.
     pub queues_after: Option<Duration>,
     /// Whether the queues' groups get lanes and limits.
     pub has_lanes: bool,
     /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
     pub has_priorities: bool,
-    /// `None` unless clients that name jobs by their ids replace most other clients.
+    /// If set, clients that refer to jobs by id replace most other clients.
     pub tasks: Option<Tasks>,
-    /// `None` unless the users of steps and children replace most other clients.
+    /// If set, clients that use steps and children replace most other clients.
     pub steps: Option<Sweeps>,
     /// The pairs of features to test. If there are any, their clients replace the clients that use steps.
     pub pairs: Vec<Pair>,
@@ -144,8 +146,8 @@ impl Settings {
         // Keep the faults well apart: a parent job needs many commits, so the cluster must be available for a good part
         // of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // Add `seed / 3`, because both `step_faults` and `choose_formats` choose by the remainder modulo 3. With the
-        // plain seed, each choice of `step_faults` would always get the same log formats.
+        // Add `seed / 3`, because `step_faults` and `choose_formats` both choose by the remainder modulo 3. With the
+        // plain seed, each fault in `step_faults` would always run with the same log formats.
         settings.choose_formats(seed + seed / 3);
         settings
     }
@@ -154,8 +156,8 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // The same pairs come up every `SEEDS_FOR_ALL_PAIRS` seeds. Add the number of the round, so that they get each
-        // of the three choices of log formats in three consecutive rounds.
+        // The same pairs recur every `SEEDS_FOR_ALL_PAIRS` seeds; call that a round. Add the round's number, so that
+        // three consecutive rounds test each pair with all three choices of log formats.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
@@ -200,13 +202,14 @@ impl Settings {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
         if nats == Nats::Shop {
-            // Use a small dedup window, so that the `Shop` clients resend ids that have already left it.
+            // Use a small dedup window, so that the `Shop` clients resend ids that have already expired from the
+            // window.
             (self.first_log_format, self.window.ids) = (3, 60);
         }
         self.has_latecomer &= nats != Nats::FullWorkQueue;
     }
 
-    /// Keeps all clocks correct, because only then can an oracle tell when a message must expire.
+    /// Keeps all clocks correct. With wrong clocks, the oracle could not determine when a message must expire.
     fn use_true_clocks(&mut self) {
         self.clocks_are_ahead = false;
         for fault in &mut self.faults {
@@ -237,8 +240,8 @@ impl Settings {
             NEWEST_LOG_FORMAT
         };
         if tasks == Tasks::WithDeletions {
-            // Turn retention off: a worker that joins a deleted queue recreates it as a plain topic, whose jobs
-            // retention would delete.
+            // Turn retention off. A worker that joins a deleted queue recreates it as a plain topic, and retention
+            // would delete the jobs in that topic.
             self.retention = Retention::default();
         }
     }

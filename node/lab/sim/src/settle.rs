@@ -13,9 +13,9 @@ use crate::{
     wait::{PROGRESS_TIMEOUT, until},
 };
 
-/// How long healthy nodes may take until all have the same log.
+/// Timeout for healthy nodes to reach the same log.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the nodes may take to have the right cluster time after all wall clocks were set right.
+/// Timeout for cluster time to become correct on all nodes, after all wall clocks were corrected.
 const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the final checks. `was_ahead` tells whether cluster time was ahead when the faults ended.
@@ -51,8 +51,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
             cluster.run_oracle_checks();
             world.oracle().open_job().or_else(|| world.oracle().leftover())
         };
-        // Wait as long as the number of open jobs falls between two timeouts, because a rate or a limit can slow the
-        // jobs down. Fail only if they make no progress.
+        // Keep waiting while the number of open jobs decreases from one timeout to the next, because a rate or a limit
+        // can slow the jobs down. Fail only if the number stops decreasing.
         let mut open = usize::MAX;
         while timeout(CONVERGENCE_TIMEOUT, until(|| debt().is_none()))
             .await
@@ -221,8 +221,8 @@ fn check_same_start_offsets(cluster: &Cluster) {
     }
 }
 
-/// Reads every record from every node, and compares it with the oracle's log. The reads run in the node's simulated
-/// process. Outside it, they would start real threads.
+/// Reads every record from every node, and compares it with the oracle's log. The reads run inside the node's simulated
+/// process, because anywhere else they would start real threads.
 async fn check_records_on_all_nodes(cluster: &Cluster) {
     for host in cluster.hosts.iter() {
         let (Some(replica), Some(process)) = (host.replica(), host.process()) else {

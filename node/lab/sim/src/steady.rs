@@ -1,4 +1,4 @@
-//! Waits for the healthy cluster that a scenario with a single fault begins with.
+//! Waits until the cluster is healthy. Scenarios that inject a single fault do this first.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use wiber_broker::Leader;
 
 use crate::{clients::Clients, cluster::Cluster, count::Count, wait::PROGRESS_TIMEOUT};
 
-/// The time in which the effects of earlier faults end, such as suspicions and resets that are not noticed yet.
+/// How long to wait for the aftereffects of earlier faults to end, such as a suspected node or a connection reset that
+/// is not noticed yet.
 const CALM_PERIOD: Duration = Duration::from_millis(500);
 
 /// Waits until all nodes have followed one leader for a while, and have caught up. Returns the leader's index and term.

@@ -1,5 +1,5 @@
-//! Creates two situations that random faults rarely produce while parent jobs sleep and handlers run. In the first, a
-//! node knows the jobs' steps only from a snapshot. In the second, the disks of all nodes are full.
+//! Creates two situations that random faults rarely produce while parent jobs sleep and handlers run: a node that
+//! loaded the jobs' steps from a snapshot, and full disks on all nodes.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -18,10 +18,10 @@ use crate::{
     wait::{PROGRESS_TIMEOUT, until},
 };
 
-/// The longest wait for full disks, and how long they then stay full.
+/// `FILL_TIMEOUT` limits the wait for the disks to fill up. They then stay full for `FULL_DISK_DURATION`.
 const FILL_TIMEOUT: Duration = Duration::from_secs(30);
 const FULL_DISK_DURATION: Duration = Duration::from_secs(3);
-/// Disks that are full for this long drop even the results that parents need.
+/// When the disks stay full for this long, the nodes delete even the child results that parent jobs still need.
 const LONG_FULL_DISK_DURATION: Duration = Duration::from_secs(35);
 /// The timeout for both features of each pair to take effect, and then for the pairs' jobs to end.
 const PAIRS_TIMEOUT: Duration = Duration::from_secs(40);
@@ -36,8 +36,8 @@ fn fills_disks(cluster: &Cluster) -> bool {
     }
 }
 
-/// Shrinks the reserve, because the few jobs of a simulation could not use up the usual one. Call this before the nodes
-/// start.
+/// Shrinks the disk reserve, because the few jobs of a simulation could not use up a reserve of the usual size. Call
+/// this before the nodes start.
 pub(crate) fn shrink_reserve(cluster: &Cluster) {
     if fills_disks(cluster) {
         for host in cluster.hosts.iter() {
@@ -65,7 +65,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     await_pairs(cluster, &[Count::PairEnded]).await;
 }
 
-/// Waits until each pair has raised one of these counters.
+/// Waits until each feature pair has incremented one of the counters in `counts`.
 async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
     let (world, pairs) = (&cluster.world, &cluster.world.settings().pairs);
     let reached = || {
@@ -95,7 +95,7 @@ async fn fill_disks(cluster: &Cluster, clients: &Clients) {
         }
         cluster.is_full()
     };
-    // Publish extra messages, because the jobs alone may write too little to use up the space that the log has already
+    // Publish extra messages. The jobs alone might not write enough to use up the space that the log has already
     // allocated.
     let filling = async {
         while !crowd() {
@@ -123,7 +123,7 @@ async fn fill_disks(cluster: &Cluster, clients: &Clients) {
     cluster.heal();
 }
 
-/// Cuts the log, and gives the leader an empty disk.
+/// Erases the old log entries and then wipes the leader's disk, so that this node must rejoin from a snapshot.
 async fn replace_leader(cluster: &Cluster) {
     let snapshots = || cluster.world.counters().get(Count::Snapshot);
     if cluster.may_lose_a_node() {

@@ -1,11 +1,11 @@
-//! Checks a follower that cannot write, in a cluster without other faults. Its disk is full, or the others cannot
-//! connect to it. It still reaches the leader, so the leader can grant it deliveries of messages that it then cannot
-//! deliver.
+//! Checks a follower that cannot write, in a cluster without other faults. Either its disk is full, or the other nodes
+//! cannot connect to it. The follower can still reach the leader, so the leader can assign it messages that it cannot
+//! deliver. Checks that:
 //!
 //! - The follower disconnects its NATS clients, and accepts them again when it has caught up.
-//! - It starts no subscription to new records, because it would deliver old records that it still lacks as if they were
-//!   new.
-//! - Meanwhile every message reaches a client, even if its consumer makes only one attempt.
+//! - The follower starts no subscription to new records. Otherwise it would later deliver the old records that it lacks
+//!   as if they were new.
+//! - Meanwhile every message reaches a client, even if its consumer allows only one attempt.
 
 use std::time::Duration;
 
@@ -78,8 +78,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause)
         }
         StuckCause::CutOff => {
             world.count(Count::FollowerCutOff);
-            // Cut the follower off three times. Each cut outlasts the acknowledgement timeout, and mostly ends before
-            // the follower gives back the deliveries that it was granted.
+            // Cut the follower off three times. Each cut lasts longer than the acknowledgement timeout. It usually ends
+            // before the follower returns the deliveries that the leader granted to it.
             for _ in 0..3 {
                 cut_off(cluster, host).await;
                 sleep(dice.duration_between(200, 600)).await;
@@ -90,8 +90,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause)
             check(cluster, host, first).await
         }
     };
-    // Report a failure only if the leader has not changed, because a leader change may lose a message that is delivered
-    // at most once.
+    // Report a failure only if the leader has not changed. With at-most-once delivery, a leader change is allowed to
+    // lose a message.
     let is_same_term = cluster.hosts[leader]
         .replica()
         .is_some_and(|replica| replica.followed_leader() == Leader::Own { term });
@@ -109,7 +109,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause)
     }
 }
 
-/// Keeps the host's disk full: takes away the space that cleaning frees. Also takes the space that the log has
+/// Keeps the host's disk full by using up any space that cleaning frees. Also removes the space that the log has
 /// preallocated, which would otherwise last for the whole run.
 async fn keep_full(host: &Host) -> ! {
     loop {
@@ -135,7 +135,8 @@ async fn cut_off(cluster: &Cluster, host: &Host) {
     cluster.network.set_firewall(host.index, true);
 }
 
-/// Checks the follower's refusal, and the deliveries of the messages from `first` on.
+/// Checks that the follower refuses NATS clients and starts no subscription to new records. Also checks that every
+/// message from the sequence `first` on reaches a client.
 async fn check(cluster: &Cluster, host: &Host, first: u64) -> Result<(), String> {
     let oracle = cluster.world.oracle();
     let refusal = timeout(REACTION_TIMEOUT, await_accepting(cluster, host, false)).await;

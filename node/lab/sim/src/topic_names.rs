@@ -18,7 +18,7 @@ pub(crate) const NO_SETTINGS_TOPIC: &str = "own.any.bare";
 /// Keeps its few records for ever, so cleaning copies them again and again.
 pub(crate) const CHAT_TOPIC: &str = "dm:ada:bob";
 
-/// The topics of these clients. Only these topics have gaps.
+/// The topics that the format 2 clients use. Only these topics have gaps in their offsets.
 pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
     TABLE_TOPIC,
     SIZE_LIMITED_TOPIC,
@@ -30,9 +30,9 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
 
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
-/// A queue that is declared, and a topic that is converted to one.
+/// Two queues. The first is declared as a queue, and the second starts as a plain topic and is converted.
 pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
-/// The queue whose jobs clients name by their ids.
+/// The queue of the clients that refer to jobs by id.
 pub(crate) const TASKS: &str = "tasks";
 /// The queues whose jobs have steps and children. The producer uses the first.
 pub(crate) const FLOW_QUEUES: [&str; 2] = ["flows", "parts"];
@@ -40,13 +40,13 @@ pub(crate) const FLOW_QUEUES: [&str; 2] = ["flows", "parts"];
 pub(crate) const PAIRS: [&str; 11] = [
     "pair0", "pair1", "pair2", "pair3", "pair4", "pair5", "pair6", "pair7", "pair8", "pair9", "pair10",
 ];
-/// The key of the jobs that no worker does.
+/// The key that marks a job as stuck. Workers never complete jobs with this key.
 pub(crate) const STUCK_JOB_KEY: &str = "stuck";
-/// The jobs of the workers, whose group has order by key.
+/// The topic that holds the workers' jobs. The workers' group has order by key.
 pub(crate) const JOBS: &str = "work.jobs";
 /// The runs of schedules.
 pub(crate) const SCHEDULE_RUNS_TOPIC: &str = "work.runs";
-/// Queues without workers, whose schedules have the same name.
+/// Two queues without workers. Both have a schedule with the same name.
 pub(crate) const SCHEDULED_QUEUES: [&str; 2] = ["cron.a", "cron.b"];
-/// The topic of a group whose setting counts one program's calls. It has no records.
+/// The topic for the numbered calls. It has no records, only a group: call N sets the group's `max_deliveries` to N.
 pub(crate) const CALL_COUNTER_TOPIC: &str = "once.calls";

@@ -1,4 +1,4 @@
-//! Moves a subscription to a new position after a [`Restart`], and tells the program.
+//! Moves a subscription to a new position after a [`Restart`], and reports the restart to the application.
 
 use wiber_protocol::line::{OriginLine, SubscribeStart};
 
@@ -10,11 +10,12 @@ use crate::{
     wire::Wire,
 };
 
-/// A restart that is reported to the program as soon as a node has sent the new position.
+/// A restart that is not reported yet. The application receives it as soon as a node has sent the new position.
 pub(crate) struct PendingRestart {
     restart: Restart,
-    /// The position in the earlier cluster. If it lies before the position at which the node starts, the subscription
-    /// continues here instead, because a restored cluster may have the records in between.
+    /// The subscription's position in the previous cluster. If the new node would start later than this, the
+    /// subscription resumes at this position instead. A restored cluster can contain the records between the two
+    /// positions.
     earlier: Option<Position>,
 }
 
@@ -50,7 +51,7 @@ impl SubscriptionTask {
         self.pending_restart = Some(PendingRestart { restart, earlier });
     }
 
-    /// Accepts the position at which a node begins to deliver. If a restart is pending, reports it first.
+    /// Accepts the start position that a node reports. If a restart is pending, reports the restart before any record.
     pub(super) async fn accept_node_start(&mut self, node: Position) -> Result<(), Disconnect> {
         self.position.accept_start(node)?;
         let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {

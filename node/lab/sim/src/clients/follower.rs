@@ -37,8 +37,8 @@ impl Follower {
         }
     }
 
-    /// Subscribes to a random topic and checks the delivered records. The first one must be new, and none may be
-    /// missing after it.
+    /// Subscribes to a random topic and checks the delivered records. The first record must be new, and the later
+    /// records must follow without gaps.
     async fn follow(&self, host: usize, mut wire: Wire) -> Option<()> {
         let world = &self.clients.cluster.world;
         let topic = self.dice.pick(&TOPICS);
@@ -58,7 +58,7 @@ impl Follower {
             }
         }
         self.clients.count_operation();
-        // If the node has restarted since the command, the first offset is not checked.
+        // Skip the check of the first offset if the node has restarted since the `SUB`.
         let (group, (_, oldest)) = before?;
         let (after, (_, newest)) = self.clients.replica_and_bounds(host, topic)?;
         let allowed = Arc::ptr_eq(&group, &after).then_some(oldest..=newest);

@@ -1,5 +1,4 @@
-//! A simulated client that reads the last records of a topic with the command `HISTORY`, whose answer has nine fields
-//! for each record.
+//! A simulated client that reads the last records of a topic with `HISTORY`. The answer has nine fields per record.
 
 use std::sync::Arc;
 
@@ -27,8 +26,8 @@ impl Clients {
         }
     }
 
-    /// Returns the node's Raft replica and the offsets of the topic's records there. A restarted node has a new
-    /// replica.
+    /// Returns the node's Raft replica, and the topic's range of offsets at that node. A restart creates a new replica,
+    /// so callers compare replicas to detect a restart.
     pub(super) fn replica_and_bounds(&self, host: usize, topic: &str) -> Option<(Arc<Replica>, Bounds)> {
         let replica = self.cluster.hosts[host].replica()?;
         let bounds = {
@@ -93,7 +92,7 @@ impl HistoryReader {
         for record in shown {
             world.oracle().check_received_record(world, record, &wire.node);
         }
-        // If the node has restarted since the command, the offsets in its answer are not checked.
+        // Skip the check of the answer's offsets if the node has restarted since the `HISTORY`.
         let (replica, before) = before?;
         let (after_group, after) = self.clients.replica_and_bounds(host, topic)?;
         if Arc::ptr_eq(&replica, &after_group) {
@@ -109,8 +108,9 @@ impl HistoryReader {
     }
 }
 
-/// Returns whether an answer has the last `count` records of a topic. `shown` is the range of offsets in the answer.
-/// `before` and `after` are the topic's ranges before and after the command, because the topic may change in between.
+/// Returns whether an answer contains the last `count` records of a topic. `shown` is the answer's range of offsets.
+/// The topic can change while the command runs, so the caller passes the topic's range both `before` and `after` the
+/// command.
 fn has_last_records(count: u64, shown: (Option<u64>, Option<u64>), before: Bounds, after: Bounds) -> bool {
     let (Some(first), Some(end)) = shown else {
         return before.1 <= after.0;

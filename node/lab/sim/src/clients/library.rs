@@ -1,11 +1,11 @@
-//! Simulated programs that use the client library, as the gateway and the command line do.
+//! Simulated programs that use the client library, like the gateway and the command line.
 //!
-//! The programs check the guarantees that the client library adds to those of the nodes:
+//! The programs check the guarantees that the client library adds to the nodes' guarantees:
 //!
 //! - A message that was reported as not stored is never stored.
 //! - If the connection of a subscription breaks, the subscription continues without gaps.
 //! - A request gets its own reply.
-//! - Once a call has succeeded, no copy of it takes effect.
+//! - Once a call has succeeded, no other attempt of that call takes effect.
 
 mod calls;
 mod member;
@@ -43,8 +43,8 @@ pub(super) struct Program {
 }
 
 impl Clients {
-    /// Starts the programs that use the client library. Each simulation may leave out some kinds of programs, so that
-    /// it does not take too long.
+    /// Starts the programs that use the client library. To keep simulations short, each one randomly omits some kinds
+    /// of programs.
     pub(super) fn start_library(&self) {
         let dice = self.dice("programs", 0);
         let is_in = |chance| dice.permille(chance);
@@ -122,7 +122,7 @@ impl Program {
         self.oracle().register_publish(self.world(), publish);
     }
 
-    /// If the oracle does not know the record at `offset` of `topic` yet, lets it read the nodes' logs.
+    /// Makes the oracle read the nodes' logs, unless it has already seen the record at `offset` of `topic`.
     fn ensure_oracle_knows(&self, topic: &str, offset: u64) {
         if self.oracle().high_watermark(topic) < offset {
             self.clients.cluster.run_oracle_checks();

@@ -21,7 +21,7 @@ pub(super) struct Member {
     name: String,
     pub topic: &'static str,
     pub group: String,
-    /// Whether an operator may delete the group or move its position in this simulation.
+    /// Whether this simulation lets an operator delete the group or move its position.
     is_moved: bool,
     /// The command with which the member joins its group.
     join: String,
@@ -38,7 +38,7 @@ enum OpenCommand {
 /// The node to which the member connects next.
 enum NextNode {
     Anywhere,
-    /// The index of the leader, as another node reported it.
+    /// Connect to the node with this index, which another node reported as the leader.
     To(usize),
 }
 
@@ -72,7 +72,8 @@ impl Clients {
         members
     }
 
-    /// Creates the member of a group whose topic has gaps. `is_deleted` tells whether clients delete the topic.
+    /// Creates a group member for a topic that has gaps in its offsets. Pass `is_deleted` as true if other clients
+    /// delete the topic during the simulation.
     pub(super) fn member_with_gaps(&self, topic: &'static str, is_deleted: bool) -> Member {
         Member {
             clients: self.clone(),
@@ -238,8 +239,8 @@ impl Member {
         Some(())
     }
 
-    /// Acknowledges a record after a delay, on another connection. By then the record may have been delivered to
-    /// another member.
+    /// Acknowledges a record after a delay, on another connection. By then the node might have redelivered the record
+    /// to another member.
     fn acknowledge_elsewhere(&self, offset: u64) {
         let (clients, pause) = (self.clients.clone(), self.dice.duration_between(1, 600));
         let host = self.dice.index(clients.cluster.hosts.len());

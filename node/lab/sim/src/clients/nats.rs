@@ -83,10 +83,10 @@ pub(crate) struct Program {
     clients: Clients,
     name: String,
     dice: Dice,
-    /// The only node that the program uses. With `None`, the program moves from node to node.
+    /// The index of the only node that the program connects to. If `None`, the program moves from node to node.
     pub home: Option<usize>,
     conn: Option<Conn>,
-    /// The number of connections and messages so far, which makes their names unique.
+    /// The number of connections and messages created so far. It is part of their names, to make the names unique.
     made: u64,
 }
 
@@ -139,8 +139,8 @@ impl Clients {
         }
     }
 
-    /// Waits until the consumers with unlimited attempts have delivered everything, and every node has the end of each
-    /// stream and an empty work queue. The publishers must have stopped.
+    /// Waits until the consumers with unlimited attempts have delivered every message. Also waits until every node has
+    /// each stream's last message and an empty work queue. Call it only after the publishers have stopped.
     pub(crate) async fn wait_for_nats_drain(&self) -> Result<(), String> {
         let (world, oracle) = (&self.cluster.world, self.cluster.world.oracle());
         for consumer in [Consumer::Acknowledged, Consumer::Jobs] {
@@ -196,7 +196,7 @@ impl Program {
         format!("{}-{}", self.name, self.made)
     }
 
-    /// Returns a new message, and tells the oracle.
+    /// Creates a message and reports it to the oracle.
     fn message(&mut self, stream: &'static str, subject: &str) -> StreamMessage {
         let (subject, body) = (subject.to_owned(), self.next_unique_name());
         let message = StreamMessage {
@@ -208,8 +208,8 @@ impl Program {
         message
     }
 
-    /// Takes the cached connection, or else connects until a node accepts. The caller puts the connection back if it is
-    /// still usable.
+    /// Removes and returns the cached connection. If none is cached, tries to connect until a node accepts. The caller
+    /// stores the connection in `conn` again if it is still usable.
     async fn connection(&mut self) -> Conn {
         if let Some(conn) = self
             .conn
@@ -228,7 +228,7 @@ impl Program {
         }
     }
 
-    /// Repeats a request until it succeeds.
+    /// Sends the `JetStream` API request `name`, and retries until it succeeds.
     async fn create(&mut self, name: &str, body: &Value) {
         loop {
             let mut conn = self.connection().await;
@@ -256,7 +256,8 @@ impl Program {
         }
     }
 
-    /// Asks once for a stream's last sequence and its number of messages, and checks the answer as a strong read.
+    /// Requests a stream's last sequence and message count, without retries. Checks the answer by the rules for a
+    /// strong read.
     pub(crate) async fn stream_state(&mut self, stream: &str) -> Option<(u64, u64)> {
         let mut conn = self.connection().await;
         let floor = self.oracle().nats_floor(stream, u64::MAX);

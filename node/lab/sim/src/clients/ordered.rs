@@ -1,5 +1,5 @@
-//! A simulated client that subscribes to a pattern and lets the node sort the records by their time of origin. The
-//! records must arrive sorted, except for those that the node marks as late. No record may be missing.
+//! A simulated client that subscribes to a pattern and lets the node sort the records by their time of origin. Every
+//! record must arrive. The records must be sorted, except for records that the node marks as late.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -34,8 +34,7 @@ pub(super) struct OrderChecker {
     last: Option<SortKey>,
 }
 
-/// The key by which records are sorted by time of origin: cluster time in microseconds, then Lamport time, then the
-/// name of the node.
+/// The key for sorting records by time of origin: cluster time in microseconds, then Lamport time, then node name.
 type SortKey = (i64, u64, String);
 
 fn sort_key(record: &RecordLine) -> SortKey {
@@ -162,8 +161,8 @@ impl OrderChecker {
             world.count(Count::Late);
         } else {
             self.last = Some(sort_key(&record));
-            // Fails the simulation if a matching record has not arrived, although it was committed before this one and
-            // has a smaller key.
+            // Every matching record that was committed before `record` and has a smaller sort key must have arrived
+            // already. Otherwise, fail the simulation.
             let range = (self.after, logical_time);
             let is_missing = |known: &RecordLine| {
                 !self.shown.contains(&known.logical_time) && sort_key(known) < sort_key(&record)

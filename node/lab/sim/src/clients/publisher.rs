@@ -24,7 +24,7 @@ pub(super) struct Publisher {
     dice: Dice,
     wire: Option<Wire>,
     made: u64,
-    /// The index of the node to which the client publishes new records. `None` if it publishes them to random nodes.
+    /// The index of the node that receives the client's new records. If `None`, the client picks random nodes.
     home: Option<usize>,
 }
 
@@ -42,8 +42,8 @@ struct Pending {
 #[derive(Clone)]
 enum Verb {
     Pub,
-    /// `PUBLISH` with a header. If `expect` is set, the node may store the record only while the topic's last offset is
-    /// `expect`.
+    /// `PUBLISH` with a header. If `expect` is set, the node must store the record only if the topic's last offset
+    /// equals `expect`.
     Publish {
         expect: Option<u64>,
     },
@@ -217,7 +217,7 @@ impl Publisher {
     }
 
     /// Sends all records on one connection, and returns their results in the same order. If the connection breaks or an
-    /// answer takes too long, returns only the results before that.
+    /// answer times out, returns only the results received so far.
     async fn send_burst_once(&mut self, burst: &[Pending]) -> Vec<PublishResult> {
         if self.wire.is_none() || self.dice.permille(100) {
             self.wire = match self.home {
@@ -282,7 +282,7 @@ impl Publisher {
                 };
                 acknowledged(told, false)
             }
-            // The id has expired, but an earlier attempt may have stored the record.
+            // The id has expired, so the result is unknown: an earlier attempt might have stored the record.
             Some(Reply::IdExpired { id }) if id == pending.key && self.ids_may_expire() => {
                 let world = &self.clients.cluster.world;
                 world
@@ -323,9 +323,8 @@ impl Publisher {
         }
     }
 
-    /// Publishes again with the id of an acknowledged record. If the content is the same, the node must report a
-    /// duplicate. If the content is different, the node must report a conflict. If the id has expired, the node may
-    /// report that instead.
+    /// Publishes again with the id of an acknowledged record. The node must report a duplicate if the content is the
+    /// same, and a conflict if it differs. If the id has expired, `id_expired` is also a valid answer.
     async fn republish_acknowledged(&mut self, pending: &Pending) {
         let is_conflict = self.dice.permille(500);
         let Some(mut wire) = self.clients.connect(&self.dice) else {
@@ -373,8 +372,8 @@ impl Publisher {
     }
 }
 
-/// Returns a random message body that begins with `key`. If `is_any` is true, the body may contain line ends and bytes
-/// that are not text.
+/// Returns a random message body that begins with `key`. If `is_any` is true, the body can contain any bytes, including
+/// line ends.
 pub(super) fn random_body(dice: &Dice, key: &str, is_any: bool) -> Vec<u8> {
     let longest = dice.pick(&[10, 100, 100, 2_000]);
     let mut body = format!("{key} ").into_bytes();

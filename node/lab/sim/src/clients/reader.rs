@@ -13,7 +13,7 @@ pub(super) struct Reader {
     name: String,
     dice: Dice,
     wire: Option<Wire>,
-    /// For each topic that the client reads page by page, the offset at which the next page begins.
+    /// The start offset of the next page, for each topic that the client reads page by page.
     pages: BTreeMap<String, u64>,
 }
 
@@ -107,7 +107,7 @@ impl Reader {
     async fn read_local(&mut self, topic: &str) -> bool {
         let world = self.clients.cluster.world.clone();
         let known = world.oracle().high_watermark(topic);
-        // Most reads continue where the last page ended, like those of a client that reads a whole topic.
+        // Usually continue where the last page ended, to imitate a client that reads a whole topic.
         let page = self.pages.get(topic).filter(|_| self.dice.permille(700)).copied();
         let from = page.unwrap_or_else(|| self.dice.between(1, known + 2));
         let limit = self.dice.between(1, 30);
@@ -117,7 +117,8 @@ impl Reader {
         let json = if is_json { " --json" } else { "" };
         let command = format!("READ {topic} --from {from} --limit {limit} --local{bytes}{json}");
         let Some((answer, node)) = self.send_read_command(&command).await else {
-            // If the connection is still open, the node has answered: retention deleted the records.
+            // There is no page. If the connection is still open, the node did answer, to report that retention deleted
+            // the records.
             return self.wire.is_some();
         };
         self.clients.cluster.run_oracle_checks();

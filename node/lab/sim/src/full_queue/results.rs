@@ -1,4 +1,4 @@
-//! Checks the results of a queue that was worked off on full disks.
+//! Checks the job results of a queue that was processed on full disks.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{QUEUE, ResultSize, Scenario, WorkerRun, retry_until_ok, supports_job
 use crate::say;
 
 impl Scenario<'_> {
-    /// Checks the results of jobs that came by `ENQUEUE`.
+    /// Checks the results of the jobs that were sent with `ENQUEUE`.
     pub(super) async fn check_records(&self, shift: &WorkerRun) -> Result<(), String> {
         for id in (1..=self.jobs.get())
             .rev()

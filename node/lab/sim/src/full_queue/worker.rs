@@ -15,13 +15,13 @@ use wiber_client::{
 use super::{PAUSE, QUEUE};
 use crate::{clients::Clients, cluster::Cluster, dice::Dice};
 
-/// Only the operator ends this delay.
+/// A delay so long that the job runs only when the operator releases it.
 const ENDLESS_DELAY: Duration = Duration::from_hours(24);
 /// The handler of a slow job needs longer than the queue's deadline.
 const SLOW_JOB_DURATION: Duration = Duration::from_millis(2_500);
 
-/// How long an ended job is certainly kept. Even a full disk keeps it for ten seconds. One second is subtracted,
-/// because the replicated clock advances in steps.
+/// The minimum time that an ended job is kept. The nodes keep it for ten seconds even on a full disk. This value is one
+/// second less, because the replicated clock advances in steps.
 const MIN_ENDED_JOB_RETENTION: Duration = Duration::from_secs(9);
 
 /// The size of the jobs' results.
@@ -31,7 +31,7 @@ pub(super) enum ResultSize {
     Small,
     /// As large as the job.
     Echo,
-    /// Much larger than the job, so that they cannot all be stored.
+    /// Each result is much larger than its job, so the results cannot all be stored.
     Large,
 }
 
@@ -52,7 +52,8 @@ enum PlannedOutcome {
     Fails,
     Rejected,
     Deferred,
-    /// The worker loop extends the job. A worker that pulls lets it time out.
+    /// The job takes longer than its deadline. The worker loop extends the deadline, but a worker that pulls lets the
+    /// job time out.
     Slow,
 }
 
@@ -64,7 +65,7 @@ pub(super) struct WorkerRun {
     seen: Mutex<BTreeSet<u64>>,
     /// The offsets of the deferred jobs, which wait for the operator.
     deferred: Mutex<BTreeSet<u64>>,
-    /// By job id, when the job's last attempt began. Has only attempts that were meant to succeed.
+    /// The start time of each job's last attempt, by job id. Contains only attempts that were meant to succeed.
     succeeded: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -140,7 +141,7 @@ impl WorkerRun {
         format!("the worker has ended: {:?}", Box::pin(worker.run(handler)).await)
     }
 
-    /// Pulls some jobs and answers them. A job whose answer fails is redelivered.
+    /// Pulls some jobs and reports an outcome for each. If a report fails, the cluster redelivers the job.
     async fn pull(&self) {
         let group = self.client.group(QUEUE, QUEUE_GROUP);
         let Ok(jobs) = group.pull(3, Duration::from_secs(1)).await else {
@@ -172,8 +173,8 @@ impl WorkerRun {
         }
     }
 
-    /// Causes log writes for ever without ending any job: either every attempt fails with a long error, or a member
-    /// reconnects again and again.
+    /// Keeps causing log writes without ending any job, and never returns. It either fails every attempt with a long
+    /// error text, or reconnects a member again and again.
     pub(super) async fn write_without_progress(&self) {
         const WRITE_INTERVAL: Duration = Duration::from_millis(20);
         if self.dice.permille(500) {

@@ -10,7 +10,8 @@ use crate::{count::Count, say};
 
 const SEGMENT_HEADER_BYTES: usize = 128;
 const FRAME_HEADER_BYTES: usize = 48;
-/// The bytes around a flipped bit, by which a repair is recognised.
+/// How many bytes at a flipped bit are saved. Comparing them with the file later shows whether the node has repaired
+/// it.
 const CONTEXT_BYTES: usize = 8;
 
 /// Where a bit is flipped.
@@ -18,21 +19,21 @@ const CONTEXT_BYTES: usize = 8;
 pub enum DamagePlace {
     AnySegment,
     LastEntry,
-    /// One of the two copies of the vote or of the log's start.
+    /// One of the two stored copies of the vote, or of the log's start position.
     Slot,
 }
 
 /// A flipped bit in a segment.
 pub(super) struct Damage {
     file: PathBuf,
-    /// The damage no longer matters when this entry is purged.
+    /// The index of the damaged entry. Once that entry is purged, the damage no longer matters.
     index: u64,
     position: usize,
-    /// The bytes from `position` on, with the damage.
+    /// The file's bytes starting at `position`, including the flipped bit.
     bytes: Vec<u8>,
 }
 
-/// Returns the position and the entry's index of each frame in a segment.
+/// Returns the byte position and the log index of each frame in a segment.
 fn frames(segment: &[u8]) -> Vec<(usize, u64)> {
     let (mut frames, mut position) = (Vec::new(), SEGMENT_HEADER_BYTES);
     while let Some(header) = segment.get(position..position + FRAME_HEADER_BYTES) {
@@ -103,8 +104,9 @@ impl Host {
         self.disk().flip_byte(file, position);
     }
 
-    /// Returns whether the node has yet to recover from a flipped bit. That is true while the damaged entry is neither
-    /// repaired nor purged. It is also true if the node has removed the entry and has not received it again.
+    /// Returns whether the node has not yet recovered from a flipped bit. This is true while the damaged entry is
+    /// neither repaired nor purged. It is also true if the node has removed the entry and is waiting to receive it
+    /// again.
     pub(crate) fn is_damaged(&self) -> bool {
         let mut damaged = self.damaged.lock();
         let (Some(damage), Some(replica)) = (&*damaged, self.replica()) else {
@@ -128,7 +130,8 @@ impl Host {
         damaged.is_some()
     }
 
-    /// Returns whether the node keeps its data and has no damage, so that another node may lose some.
+    /// Returns whether the node's data is intact: it has no unrepaired damage, and no order to end the process is
+    /// pending. Only then is it safe for another node to lose data.
     pub(crate) fn is_sound(&self) -> bool {
         self.orders.lock().is_none() && !self.is_damaged() && self.unrepaired_file().is_none()
     }

@@ -1,4 +1,5 @@
-//! Damages the files of a node beside the log's segments. The node must repair them without an operator, and must not end.
+//! Damages a node's files other than the log segments. The node must repair them without an operator, and must not
+//! exit.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,12 +11,13 @@ use wiber_storage::Disk as _;
 use super::{Host, ProcessEnd};
 use crate::{count::Count, say};
 
-/// The bytes from a flipped bit on, by which a repair is recognised.
+/// How many bytes are saved, starting at a flipped bit. Comparing them with the file later shows whether the node has
+/// repaired it.
 const CONTEXT_BYTES: usize = 8;
-/// Files that only the running node can restore. If the node stops after losing one and before its scrubber's next
-/// pass, it needs `--rebuild`.
+/// Files that only a running node can restore. If the node loses one of these files and stops before its scrubber's
+/// next pass, it needs `--rebuild`.
 const VITAL_FILES: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
-/// A starting node accepts these files as they are, or goes on without them.
+/// Files that a starting node does not repair. It uses them unchanged, or starts without them.
 const OPTIONAL_FILES: [&str; 2] = ["peers.json", "deleted"];
 
 enum FileDamage {
@@ -30,7 +32,7 @@ enum FileDamage {
 pub(super) struct DamagedFile {
     path: PathBuf,
     harm: FileDamage,
-    /// The run of the node in which the damage was done.
+    /// Identifies the node's process that was current when the file was damaged.
     run: u64,
 }
 
@@ -58,8 +60,8 @@ impl Host {
         if files.is_empty() || self.replica().is_none() {
             return;
         }
-        // Pick the kind first, so that kinds with many files are not favoured. The snapshot gets extra weight, because it
-        // can be repaired in the most ways.
+        // Pick the kind of file first, so that kinds with many files are not favoured. Pick the snapshot more often,
+        // because it has the most repair paths to test.
         let mut kinds: Vec<&str> = files.keys().map(|path| kind_of(path)).collect();
         kinds.dedup();
         if kinds.contains(&"cut") {
@@ -139,8 +141,8 @@ impl Host {
         None
     }
 
-    /// Rebuilds the node, as an operator would, if it has stopped before it could restore a lost vital file from
-    /// memory.
+    /// Simulates an operator who rebuilds the node, if the node lost one of the `VITAL_FILES` and stopped before
+    /// restoring it from memory.
     pub(super) fn rebuild_if_needed(&self) {
         let is_lost = |file: &mut DamagedFile| {
             is_among(&file.path, &VITAL_FILES)

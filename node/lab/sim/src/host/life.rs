@@ -48,7 +48,7 @@ const FILL_BYTES: u64 = 2 << 10;
 /// happens during a simulation.
 pub const LAG_RECORDS: u64 = 8;
 
-/// How many of 1,000 starts use another port than before.
+/// The probability that a node starts on a new port, in thousandths.
 const MOVES_PERMILLE: u64 = 100;
 
 impl Host {
@@ -135,8 +135,8 @@ impl Host {
         broker.live(&running.stop, &ended).await
     }
 
-    /// Returns what this node's `cluster.yaml` says. With `has_stale_file`, its retention is shorter than in the other
-    /// nodes' file, which is the only one that the oracle knows.
+    /// Returns the summary of this node's `cluster.yaml`. With `has_stale_file`, the retention is shorter than in the
+    /// other nodes' file. The oracle uses only the other nodes' retention.
     fn config_summary(&self) -> FileSummary {
         let limits = LimitsEntry {
             max_ended_jobs: self.world.settings().max_ended_jobs,

@@ -1,4 +1,4 @@
-//! Datagrams between nodes. Each datagram has its own delay, and may be lost, repeated or reordered.
+//! Datagrams between nodes. Each datagram has its own delay, and can be lost, repeated or reordered.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

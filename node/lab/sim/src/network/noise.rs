@@ -41,7 +41,7 @@ impl Default for Noise {
     }
 }
 
-/// Whether the simulated network may lose a frame, repeat it, or let a later frame overtake it.
+/// Which disturbances the protocol tolerates for a frame: loss, repetition, and being overtaken by a later frame.
 #[derive(Clone, Copy)]
 struct ToleratedNoise {
     loss: bool,
@@ -77,12 +77,13 @@ fn tolerated_noise(body: &Body) -> ToleratedNoise {
                 repetition: false,
                 overtaking: false,
             },
-            // Forwarded records must stay in order and are never sent again. So none of these frames may be lost,
-            // repeated or overtaken.
+            // Forwarded records must stay in order and are never resent. So the network must not lose, repeat or
+            // reorder these frames.
             RpcKind::Forward => all(false),
         },
-        // Answers may be repeated or reordered, because each contains the id of its request. They may also be lost,
-        // except for the answer to forwarded records. A refusal has no kind, so it may be such an answer.
+        // The network can repeat or reorder answers, because each answer contains its request's id. It can also lose
+        // answers, except an answer to forwarded records. A refusal has no kind and could be an answer to forwarded
+        // records, so it is never lost either.
         Body::Response(response) => ToleratedNoise {
             loss: !matches!(response.kind(), Some(RpcKind::Forward) | None),
             repetition: true,
@@ -92,7 +93,7 @@ fn tolerated_noise(body: &Body) -> ToleratedNoise {
 }
 
 impl Network {
-    /// Sends a frame through `pipe`. On the way, the network may delay, repeat, reorder or lose the frame.
+    /// Sends a frame through `pipe`. The network randomly delays, repeats, reorders or loses the frame.
     pub(super) fn send_with_noise(&self, pipe: &Pipe, frame: Bytes) {
         let world = &self.0.world;
         let names = (&self.0.names[pipe.from], &self.0.names[pipe.to]);

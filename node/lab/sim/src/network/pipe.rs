@@ -30,11 +30,12 @@ pub(super) struct Pipe {
 
 struct State {
     queue: VecDeque<(Instant, Bytes)>,
-    /// The arrival time of the last frame that must stay in order. The next such frame must not arrive earlier.
+    /// The arrival time of the last frame that was sent with `keeps_order`. The next frame with `keeps_order` must not
+    /// arrive before this time.
     last_at: Instant,
     end: WriterState,
     reader_gone: bool,
-    /// Whether the next frame passes although the direction is blocked.
+    /// If true, the next frame is delivered even though this direction is blocked.
     is_released: bool,
 }
 
@@ -114,8 +115,7 @@ impl Pipe {
         self.room.notify_one();
     }
 
-    /// Sends a frame that arrives after the delay `after`. Frames with `keeps_order` arrive in the order in which they
-    /// were sent.
+    /// Sends a frame that arrives after the delay `after`. Frames sent with `keeps_order` never overtake each other.
     pub(super) fn put(&self, frame: Bytes, after: Duration, keeps_order: bool) {
         let mut state = self.state.lock();
         let mut at = Instant::now() + after;
@@ -129,7 +129,7 @@ impl Pipe {
         self.arriving.notify_one();
     }
 
-    /// Sends a frame a second time. The copy arrives at least `later` from now.
+    /// Sends a duplicate of a frame. The duplicate arrives after a delay of at least `later`.
     pub(super) fn put_again(&self, frame: Bytes, later: Duration) {
         let mut state = self.state.lock();
         let at = state.last_at.max(Instant::now()) + later;

@@ -1,4 +1,5 @@
-//! The backup of the simulated queue: a node's log, applied to a private state as the `wiber` command does.
+//! The backup of the simulated queue. It is built the same way as in the `wiber` command: by applying a node's log to a
+//! private state.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -65,7 +66,7 @@ impl Backup {
         Ok(Self { export, records })
     }
 
-    /// Returns the batches of a restore after its first record.
+    /// Returns the batches to send after the record that begins the restore.
     pub(super) fn batches(&self, token: u64, begun: Begun) -> Checked<Vec<Vec<Record>>> {
         let mut collector = Collector(self, Vec::new());
         self.export.send(token, begun, &mut collector)?;

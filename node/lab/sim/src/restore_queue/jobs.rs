@@ -1,5 +1,5 @@
-//! The users of the queue. They bring jobs into every state before the backup, and work off the restored ones. No fault disturbs
-//! them, so they know exactly which jobs must run.
+//! The users of the queue. Before the backup, they put jobs into every state. After the restore, they process the
+//! restored jobs. No faults are injected meanwhile, so they can predict exactly which jobs must run.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -159,7 +159,8 @@ impl Jobs {
         Ok(job.id.clone())
     }
 
-    /// Resumes the restored queue. Fails unless each undone job runs once, and none before its time.
+    /// Resumes the restored queue and processes its jobs. Fails unless each unfinished job runs exactly once, and no
+    /// job runs too early.
     pub(super) async fn drain_restored_queue(&self, cluster: &Cluster, queue: &str) -> anyhow::Result<()> {
         let client = client(cluster, 1)?;
         let group = client.group(queue, QUEUE_GROUP);

@@ -1,5 +1,5 @@
-//! Checks what the nodes show of a queue during and after its restore. The simulator's general oracle does not model
-//! restores.
+//! Checks what the nodes report about a queue during and after its restore. These checks are separate because the
+//! general oracle does not model restores.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ pub(super) async fn ask(cluster: &Cluster, host: usize, command: &str) -> Option
     wire.read_line(ANSWER_TIMEOUT).await
 }
 
-/// Returns only if the state of a node is inconsistent.
+/// Keeps checking the invariants of every node's state. Returns only when an invariant is violated.
 pub(super) async fn watch_invariants(cluster: &Cluster) -> String {
     let mut checked = vec![0; cluster.hosts.len()];
     loop {
@@ -93,8 +93,8 @@ impl<'a> Oracle<'a> {
             name,
             dice: Dice::new(cluster.world.seed(), "restore oracle", 0),
             expected: BTreeMap::new(),
-            // Record the state to which a node must return after an abandoned restore. If the restore uses the original
-            // queue's name, that state is empty, because the first restore replaces the original queue.
+            // Save the state that a node must return to after an abandoned restore. If the restore reuses the original
+            // queue's name, the saved state is empty, because the first restore replaces the original queue.
             without_restore: RestoreLeftovers::from_host(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
@@ -109,7 +109,7 @@ impl<'a> Oracle<'a> {
         Ok(oracle)
     }
 
-    /// Repeats a command until it succeeds, or finds no queue.
+    /// Retries a command until it succeeds or the node answers that the queue does not exist. Returns the answer.
     async fn retry_command(&self, host: usize, command: &str) -> Checked<String> {
         let began = Instant::now();
         loop {
@@ -144,7 +144,7 @@ impl<'a> Oracle<'a> {
         }))
     }
 
-    /// Checks that other topics take messages through every node.
+    /// Checks that every node accepts a publish to another topic.
     pub(super) async fn await_service(&self) -> Checked {
         for host in 0..self.cluster.hosts.len() {
             self.retry_command(host, "PUB logs x").await?;
@@ -209,8 +209,8 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| RestoreLeftovers::from_host(host, self.name))
         };
-        // Accept fewer ended jobs than expected, and in that case fewer notes, too. On a full disk, the cluster deletes
-        // the ended jobs of other queues early, together with their results.
+        // Accept fewer ended jobs than expected. In that case, also accept fewer notes (the jobs' hidden records). On a
+        // full disk, the cluster deletes the ended jobs of other queues early, together with their results.
         let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)

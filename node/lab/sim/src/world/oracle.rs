@@ -95,7 +95,8 @@ impl Headers {
     }
 }
 
-/// What an acknowledgement reported about a record: its offset and its Lamport time. Either may be missing.
+/// The offset and the Lamport time that an acknowledgement reported for a record. Each is `None` if it was not
+/// reported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AckedPosition {
     pub offset: Option<u64>,
@@ -114,16 +115,18 @@ struct Inner {
     /// For each topic, the highest offset that a client knows from an acknowledgement or a strong read.
     floors: BTreeMap<String, u64>,
     leaders: BTreeMap<u64, RaftId>,
-    /// Whether nodes start with old data folders. Then a voter can forget its vote, and a term can have two leaders.
+    /// Whether nodes start with old data folders. If so, a voter can forget its vote, so the oracle tolerates two
+    /// leaders in one term.
     forgets_votes: bool,
     /// Records that clients received and that the oracle still has to find in a node's committed log.
     unproven: Vec<(String, ReceivedRecord)>,
-    /// Clients were told that retention deleted these records, but the oracle has not confirmed it yet: the client, the
-    /// topic and the last deleted offset.
+    /// Deletions by retention that nodes reported to clients, and that the oracle has not confirmed yet. Each item is
+    /// the client, the topic and the last deleted offset.
     open_drops: Vec<(String, String, u64)>,
     /// Checks of pattern subscriptions that wait until the oracle has read more of the log.
     open_steps: Vec<matching::ConsecutiveRecords>,
-    /// Acknowledged records that the oracle still has to find in the log: the first word of the body, and the client.
+    /// Acknowledged records that the oracle has not found in the log yet. Each item is the first word of the body, and
+    /// the client's name.
     unlocated: Vec<(String, String)>,
     histories: Histories,
     book: GroupOracle,
@@ -137,7 +140,8 @@ struct Inner {
     tasks: tasks::Tasks,
     steps: steps::StepOracle,
     window: Window,
-    /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
+    /// The `id_expired` answers that the oracle has not confirmed yet. Each item is the client that got the answer, the
+    /// topic and the id.
     open_expired: Vec<(String, String, String)>,
     retention: Retention,
 }
@@ -195,7 +199,7 @@ impl Oracle {
         self.0.lock().retention = retention;
     }
 
-    /// Notes that a client is about to send a message for the first time.
+    /// Registers a message with the oracle. Call it just before the client sends the message for the first time.
     pub fn register_publish(&self, world: &World, publish: Publish) {
         let mut inner = self.0.lock();
         let floor = inner.floors.get(&publish.topic).copied().unwrap_or(0);
@@ -245,7 +249,7 @@ impl Oracle {
         }
     }
 
-    /// Notes that a client was told that its message is not stored and never will be.
+    /// Records that a client's message was definitively refused: it is not stored, and must never be stored later.
     pub fn record_refusal(&self, world: &World, key: &str, who: &str) {
         let mut inner = self.0.lock();
         world.count(Count::RefusedForGood);
@@ -257,7 +261,8 @@ impl Oracle {
         }
     }
 
-    /// Notes that a client was told that a topic's records before `start` are deleted.
+    /// Records a node's report to the client `who` that the records of `topic` before `start` are deleted. The oracle
+    /// checks the report against the log.
     pub fn record_reported_deletion(&self, world: &World, topic: &str, start: u64, who: &str) {
         let mut inner = self.0.lock();
         if inner.log.is_dropped(topic, start - 1) {
@@ -268,8 +273,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that the records of a client were stored in the order in which it published them. Only the library's
-    /// ordered publisher and a single connection without retries guarantee this order.
+    /// Checks that a client's records were stored in the order they were published. Only two kinds of client have this
+    /// guarantee: the library's ordered publisher, and a single connection without retries.
     pub fn check_publish_order(&self, world: &World, keys: &[String]) {
         let inner = self.0.lock();
         let offsets: Option<Vec<u64>> = keys.iter().map(|key| inner.publishes.get(key)?.offset).collect();
@@ -282,8 +287,8 @@ impl Oracle {
         }
     }
 
-    /// Notes that a strong read starts. Returns the offset that its answer must reach: the highest one that a client
-    /// already knows.
+    /// Records the start of a strong read. Returns the highest offset that any client has seen so far. The read's
+    /// answer must reach that offset.
     pub fn strong_read_begins(&self, topic: &str, reader: usize) -> u64 {
         let mut inner = self.0.lock();
         inner.histories.begin(topic, Operation::Read(reader));
@@ -313,7 +318,7 @@ impl Oracle {
         raise_floor(&mut inner.floors, topic, high_watermark);
     }
 
-    /// Notes that a strong read got no answer.
+    /// Removes a strong read that got no answer from the history of operations.
     pub fn strong_read_failed(&self, topic: &str, reader: usize) {
         self.0.lock().histories.forget(topic, &Operation::Read(reader));
     }
@@ -328,7 +333,7 @@ impl Oracle {
         }
     }
 
-    /// Repeats the checks that were not possible earlier, because the oracle did not know enough of the log.
+    /// Retries the checks that the oracle postponed because it had not seen enough of the log.
     pub fn retry_deferred_checks(&self, world: &World) {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
@@ -372,7 +377,8 @@ impl Oracle {
             Operation::Publish(key) => publishes.get(key).is_some_and(|known| known.offset.is_some()),
             Operation::Read(_) => false,
         };
-        // The oracle knows a topic's length only if its log contains all acknowledged records of the topic.
+        // Return a topic's length only if the oracle's log contains all acknowledged records of the topic. Otherwise
+        // the length would be too low.
         let known = |topic: &str| {
             let topic_of = |key: &String| publishes.get(key).map(|known| &known.publish.topic);
             let is_missed = unlocated
@@ -383,8 +389,8 @@ impl Oracle {
         histories.check_complete_histories(world, held, known);
     }
 
-    /// Runs the final checks, and fails the simulation if a check is still not possible. Must be called after all
-    /// faults have ended and the oracle has read the logs of all nodes.
+    /// Runs the final checks. Fails the simulation if a postponed check still cannot be completed. Call it only after
+    /// all faults have ended and the oracle has read the logs of all nodes.
     pub fn run_final_checks(&self, world: &World) {
         self.retry_deferred_checks(world);
         let inner = self.0.lock();
@@ -449,7 +455,7 @@ fn compare(world: &World, known: &Stored, shown: &ReceivedRecord, who: &str) {
     }
 }
 
-/// Returns the first word of a message body. It is the key under which the oracle stores a publish.
+/// Returns the first word of a message body. The oracle uses this word as the key of the publish.
 pub fn key_of(body: &[u8]) -> &str {
     let word = body.split(|byte| *byte == b' ').next().unwrap_or_default();
     std::str::from_utf8(word).unwrap_or_default()

@@ -20,8 +20,8 @@ impl Clients {
 }
 
 impl Program {
-    /// Makes numbered calls: call N sets a group's `max_deliveries` to N, so the log shows which call took effect when.
-    /// Begins once the log format supports revocations.
+    /// Sends numbered calls, once the log format supports revocations. Call N sets a group's `max_deliveries` to N, so
+    /// the log shows when each call took effect.
     async fn send_numbered_calls(self) {
         self.clients.busy.fetch_add(1, Relaxed);
         let group = self

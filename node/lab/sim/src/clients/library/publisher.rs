@@ -40,7 +40,8 @@ impl Program {
         self.oracle().make_id(&self.name, *made)
     }
 
-    /// Returns the headers for a message: in most cases none, otherwise one that contains `key`.
+    /// Returns the headers for a message. Most messages get no headers, and the rest get a single header that contains
+    /// `key`.
     fn headers(&self, key: &str) -> Vec<(String, String)> {
         let has_one = self.dice.permille(300);
         has_one
@@ -86,7 +87,7 @@ impl Program {
                     self.fail(&format!("{key} expected the topic to end at {expect:?} and was refused although it ends at {end}"));
                 }
                 Err(PublishError::Unknown(_)) => may_be_stored = true,
-                // This attempt did not store the message, but an earlier one may have stored it.
+                // This attempt did not store the message, but an earlier attempt might have.
                 Err(
                     PublishError::OffsetMismatch { .. }
                     | PublishError::Unavailable(_)

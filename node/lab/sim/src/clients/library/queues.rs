@@ -1,5 +1,5 @@
-//! Simulated users of two queues, each with two groups. One queue is declared, and the other is an older topic that
-//! gets converted. Workers fail, stall and defer jobs, and never complete the jobs that are marked as stuck. An
+//! Simulated users of two queues, each with two groups. One queue is declared as a queue. The other starts as a plain
+//! topic and is converted. Workers fail, stall and defer jobs, and never complete a job that is marked as stuck. An
 //! operator uses every job command.
 
 use std::{
@@ -41,8 +41,8 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const ENDLESS_DELAY: Duration = Duration::from_millis(NEVER_MS);
 
 impl Clients {
-    /// Starts the clients. In log format 3, they wait for the switch to the next format, which their operator triggers after
-    /// `delay`.
+    /// Starts the clients. If the log is in format 3, they wait until it switches to the next format. The simulated
+    /// operator triggers that switch after `delay`.
     pub(crate) fn start_queues(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::without_tasks(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
@@ -57,7 +57,8 @@ impl Clients {
 }
 
 impl Program {
-    /// Fails the simulation on an error that neither a fault nor the operator explains.
+    /// Converts `result` to an `Option`. Fails the simulation if the error cannot have been caused by an injected fault
+    /// or by the operator.
     pub(super) fn tolerate_queue_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         self.clients.count_operation();
         match result {
@@ -128,15 +129,15 @@ impl Program {
         }
         match self.client.enqueue(topic, job).await {
             Ok(_) | Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
-            // This refusal is expected, because order by key is sometimes turned on for this queue and excludes
+            // This refusal is expected: order by key is sometimes turned on for this queue, and the queue then refuses
             // priorities.
             Err(error) if topic == CONVERTED_QUEUE && error.to_string().contains("bad_priority") => {}
             Err(error) => self.fail(&format!("a job with a priority: {error}")),
         }
     }
 
-    /// Works on the queue alternately by pulling, as a group member, and with the library's worker loop. Drops each
-    /// worker in the middle of its jobs.
+    /// Processes the queue's jobs in three ways in turn: by pulling, as a group member, and with the library's worker
+    /// loop. Drops each worker while it is still running jobs.
     async fn serve_queue(self: Arc<Self>, topic: &str, name: &str) {
         until(|| self.oracle().has_queue_group(topic, name)).await;
         let group = self.client.group(topic, name);
@@ -208,7 +209,8 @@ impl Program {
         }
     }
 
-    /// Returns whether a job ends the connection of its worker. Some jobs do so twice, and must then be isolated.
+    /// Returns whether the worker simulates a crash on this job by closing its connection. Some jobs crash their worker
+    /// twice, and the cluster must then isolate them.
     fn should_crash_on(&self, job: &RecordDetails) -> bool {
         self.world().settings().has_lanes && job.offset.is_multiple_of(5) && job.delivery < Some(3)
     }
@@ -271,14 +273,14 @@ impl Program {
         });
     }
 
-    /// Acts as the operator: sets up the queues step by step, and sends random job commands meanwhile. In the end, lets
-    /// all jobs run.
+    /// Acts as the operator: sets up the queues step by step, and sends random job commands meanwhile. At the end of
+    /// the simulation, unblocks all jobs so that they can run.
     async fn operate(self, delay: Duration) {
         let this = Arc::new(self);
         let steering = this.clone();
         tokio::spawn(async move { steering.send_operator_commands().await });
         until(|| this.oracle().queue_end(CONVERTED_QUEUE) >= 5).await;
-        // Let the group skip the existing records only from log format 4 on, because a group of format 3 does not store
+        // Let the group skip the existing records only in log format 4 or later. In format 3, a group does not store
         // its start offset.
         let skips = this.oracle().log_format() >= 4;
         this.create_audit(
@@ -316,8 +318,8 @@ impl Program {
 
     fn group_settings(&self) -> GroupChanges {
         let mut changes = GroupChanges::default();
-        // With lanes, allow five attempts instead of three, so that a job that has crashed two workers still has
-        // attempts left in which it can fail.
+        // With lanes, allow five attempts instead of three. A job that has crashed two workers then still has attempts
+        // left for ordinary failures.
         let attempts = if self.world().settings().has_lanes { 5 } else { 3 };
         (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(attempts));
         changes.backoff_ms = Some(vec![0, self.dice.between(40, 120)]);
@@ -337,7 +339,8 @@ impl Program {
     async fn declare(&self, topic: &str) {
         let mut changes = QueueChanges::default();
         (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
-        // With priorities, one queue never has order by key, and the other has it turned on and off.
+        // With priorities, `DECLARED_QUEUE` never has order by key. For the other queue, order by key is turned on and
+        // off at random.
         let is_unordered = if topic == DECLARED_QUEUE {
             self.world().settings().has_priorities
         } else {
@@ -360,7 +363,8 @@ impl Program {
         }
     }
 
-    /// Returns whether the change is certainly made.
+    /// Applies `op` to the topic. Returns true if the change was confirmed, and false if its outcome is unknown or the
+    /// cluster was unavailable. Any other error fails the simulation.
     pub(super) async fn change_queue_topic(&self, topic: &str, op: TopicAction) -> bool {
         let changed = self.client.change_topic(&TopicChange::new(topic, op)).await;
         if let Err(error) = &changed
@@ -424,9 +428,9 @@ impl Program {
         self.tolerate_queue_error(group.lanes(None, 9).await);
     }
 
-    /// Resumes all paused lanes. From log format 5 on, the lanes and limits stay, because every job must be able to end
-    /// despite them. In older formats, lanes and `max_running` are removed, because a job that ran at a lost node can
-    /// count towards that limit for ever.
+    /// Resumes all paused lanes. In log format 5 or later, keeps the lanes and limits, because they must not prevent
+    /// any job from ending. In older formats, removes the lanes and `max_running`, because a job that ran at a lost
+    /// node can count towards that limit for ever.
     async fn unpause_lanes(&self, group: &Group) {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();
@@ -445,7 +449,7 @@ impl Program {
     }
 
     async fn set_lane(&self, group: &Group, lane: &str, changes: LaneChanges) {
-        // The group may have no such lane.
+        // `BadSettings` is expected if the group does not have this lane.
         match group.set_lane(lane, changes).await {
             Err(WorkError::Refused(WorkRefusal::BadSettings, _)) => {}
             set => _ = self.tolerate_queue_error(set),
@@ -505,8 +509,8 @@ impl Program {
                     .await;
             }
             19 if name == QUEUE_GROUP => self.declare(topic).await,
-            // Change the order only from log format 5 on. In older formats, that change takes running jobs from their
-            // workers.
+            // Change the order only in log format 5 or later. In older formats, the change withdraws running jobs from
+            // their workers.
             19 | 21 if name == AUDIT_GROUP && self.oracle().log_format() >= 5 => {
                 let mut changes = GroupChanges::default();
                 changes.order = Some(dice.pick(&[Order::Key, Order::None]));

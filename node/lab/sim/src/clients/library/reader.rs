@@ -56,8 +56,8 @@ impl Program {
         }
     }
 
-    /// Reads a topic page by page, from a random position to the end that the topic had when the read began, but at
-    /// most a random number of records. Checks the records.
+    /// Reads a topic page by page from a random position, and checks the records. Stops after a random number of
+    /// records, or at the offset where the topic ended when the read began.
     async fn read_whole_topic(&self, topic: &str) {
         let known = self.oracle().high_watermark(topic);
         let from = match self.dice.between(0, 3) {

@@ -17,8 +17,8 @@ const NAMES: [&str; 2] = ["first", "second"];
 const QUEUE_SCHEDULE_NAME: &str = "shared";
 
 impl Program {
-    /// Waits until the log format supports schedules, so that the workers also run in older formats. At the end, deletes the
-    /// schedules, so that the log stops growing.
+    /// Sends schedule requests, but only once the log format supports schedules. Waiting for that lets the workers run
+    /// in older formats too. At the end, deletes the schedules so that the log stops growing.
     pub(super) async fn manage_schedules(self) {
         while !self.oracle().has_format_for_schedules() {
             if self.clients.is_winding_down() {
@@ -125,7 +125,7 @@ impl Program {
         }
     }
 
-    /// Returns whether the schedule is certainly gone.
+    /// Deletes a schedule. Returns true if the cluster confirmed that the schedule no longer exists.
     async fn delete_schedule(&self, name: &str) -> bool {
         match self.client.delete_schedule(name).await {
             Ok(()) | Err(ScheduleError::NoSuchSchedule) => return true,

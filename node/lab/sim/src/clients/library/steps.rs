@@ -75,7 +75,8 @@ fn is_expected_error(error: &PublishError) -> bool {
 }
 
 impl Program {
-    /// Fails the simulation on an error that neither a fault nor the operator explains. The oracle judges refusals in the log.
+    /// Converts `result` to an `Option`. Fails the simulation if the error cannot have been caused by an injected fault
+    /// or by the operator. Refusals are checked by the oracle, which sees them in the log.
     fn tolerate_flow_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         self.clients.count_operation();
         match result {
@@ -200,8 +201,8 @@ impl Program {
         }
     }
 
-    /// Sends a change of the queue, and returns whether it was confirmed. Reports nothing to the oracle, which learns
-    /// from the log whether the change was made.
+    /// Sends a change to the queue, and returns whether it was confirmed. Does not report to the oracle, because the
+    /// oracle sees in the log whether the change was applied.
     async fn change_flows(&self, queue: &str, action: TopicAction) -> bool {
         let change = TopicChange::new(queue, action);
         let changed = Box::pin(self.client.change_topic(&change)).await;

@@ -1,5 +1,6 @@
-//! Simulated users of a queue who name its jobs by their ids. A producer enqueues jobs with delays and unique names, named
-//! workers answer them, and an operator retries, cancels and purges them. [`watching`] has the clients that only read.
+//! Simulated users of a queue that refer to its jobs by id. A producer enqueues jobs with delays and unique names,
+//! named workers process the jobs, and an operator retries, cancels and purges them. The read-only clients are in
+//! [`watching`].
 
 mod watching;
 
@@ -72,7 +73,8 @@ impl Program {
         self.world().settings().tasks == Some(Tasks::WithDeletions)
     }
 
-    /// Fails the simulation on an error that neither a fault nor the operator explains.
+    /// Converts `result` to an `Option`. Fails the simulation if the error cannot have been caused by an injected fault
+    /// or by the operator.
     fn tolerate_task_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         self.clients.count_operation();
         match result {

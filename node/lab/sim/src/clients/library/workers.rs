@@ -63,7 +63,8 @@ impl Program {
         self.client.group(JOBS, GROUP)
     }
 
-    /// Fails the simulation on an error that no fault explains.
+    /// Converts `result` to an `Option`. Fails the simulation if the error cannot have been caused by an injected
+    /// fault.
     pub(super) fn tolerate_fault_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         match &result {
             Ok(_) | Err(WorkError::Unknown(_) | WorkError::Unavailable(_) | WorkError::ReceiptExpired(_)) => {
@@ -73,7 +74,8 @@ impl Program {
         result.ok()
     }
 
-    /// Chooses what to do with a job. 0 finishes it.
+    /// Returns a random number below 100 that selects what the worker does with a job. Near the end of the simulation,
+    /// always returns 0, which selects finishing the job.
     pub(super) fn pick_job_behaviour(&self) -> u64 {
         if self.clients.is_winding_down() {
             0
@@ -96,7 +98,8 @@ impl Program {
         }
     }
 
-    /// Keeps changes of settings in flight, also while the log switches its format.
+    /// Changes the group's backoff again and again, so that changes are in flight even while the log switches its
+    /// format.
     async fn change_settings(self) {
         while !self.clients.is_winding_down() {
             sleep(self.dice.duration_between(50, 600)).await;
@@ -157,7 +160,7 @@ impl Program {
         }
     }
 
-    /// Works as a member with a buffer of jobs.
+    /// Processes jobs as a group member, which buffers up to `max_in_flight` jobs.
     async fn take_jobs(self) {
         loop {
             let options = GroupOptions::new().max_in_flight(self.dice.pick(&[1, 8, 8]));
@@ -202,7 +205,7 @@ impl Program {
         }
     }
 
-    /// Reports a delivery to the oracle, and returns the body of its result.
+    /// Reports the delivery of `job` to the oracle, and returns the body to publish as the job's result.
     fn result_of(&self, job: &RecordDetails) -> String {
         say!(
             self.world(),
@@ -212,7 +215,7 @@ impl Program {
             job.delivery,
             job.receipt
         );
-        // A redriven job may have the times of its dead letter, so only its content is compared.
+        // Compare only the content, because a redriven job can carry the timestamps of its dead letter.
         if job.text != job.id || job.key.is_none() || !job.headers.is_empty() {
             self.fail(&format!("this job was not published: {job:?}"));
         }

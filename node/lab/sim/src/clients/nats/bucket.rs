@@ -1,4 +1,5 @@
-//! Reads the keys of a bucket in both ways, and writes them with and without compare-and-set.
+//! Reads the keys of a bucket with `DIRECT.GET` and with `STREAM.MSG.GET`. Writes them with and without
+//! compare-and-set.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,7 +10,7 @@ use tokio::time::sleep;
 use super::{BUCKET, KEYS, Program};
 use crate::{count::Count, say, world::oracle::StreamMessage};
 
-/// The errors of `JetStream` for a subject without a message, and for a failed compare-and-set.
+/// The `JetStream` error codes for a subject without a message, and for a failed compare-and-set.
 const NO_MESSAGE: u64 = 10_037;
 const WRONG_SEQUENCE: u64 = 10_071;
 
@@ -75,7 +76,8 @@ impl Program {
         Some(revision)
     }
 
-    /// Sends a new value once. It must be stored only if the key has the `expected` revision.
+    /// Sends a new value, without retries. If `expected` is set, the node must store the value only if the key has that
+    /// revision.
     async fn put(&mut self, key: &str, expected: Option<u64>) -> Option<()> {
         let mut conn = self.connection().await;
         let (message, floor) = (self.message(BUCKET, key), self.oracle().nats_floor(key, u64::MAX));

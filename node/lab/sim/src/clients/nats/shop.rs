@@ -1,4 +1,4 @@
-//! NATS clients that use what log format 3 adds to streams. `world/oracle/shop.rs` says what must hold.
+//! NATS clients that use the stream features added in log format 3. The checks for them are in `world/oracle/shop.rs`.
 
 use serde_json::json;
 use tokio::time::sleep;
@@ -70,7 +70,8 @@ impl Program {
         }
     }
 
-    /// Publishes orders, alone or as atomic batches, schedules and sessions. Sometimes repeats an old order.
+    /// Publishes single orders, atomic batches of orders, schedules and sessions. Sometimes publishes an old order
+    /// again.
     async fn publish_orders(mut self) {
         let mut orders = Vec::new();
         while !self
@@ -110,7 +111,8 @@ impl Program {
             .fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Sends messages once. Each has a subject, an id that is also its body, and further headers.
+    /// Sends the messages, without retries. Each tuple is a subject, an id, and further headers. The id is also the
+    /// body.
     async fn send_all(&mut self, messages: &[(String, String, String)]) -> Option<()> {
         let mut conn = self.connection().await;
         for (subject, id, headers) in messages {
@@ -147,7 +149,8 @@ impl Program {
             match (consumer, self.dice.between(0, 12)) {
                 (_, 0) => continue,
                 ("bill", luck) => {
-                    // A stalled worker finishes an order that was redelivered to another worker meanwhile.
+                    // Sometimes stall, so that this worker finishes an order after it was redelivered to another
+                    // worker.
                     sleep(self.dice.duration_between(0, if luck == 1 { 600 } else { 2 })).await;
                     conn.request("bills", &format!("Wiber-Ack: {}", order.reply), &order.body)
                         .await?

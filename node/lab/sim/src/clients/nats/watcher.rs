@@ -1,5 +1,5 @@
-//! Watches a bucket with an ordered consumer. The node must not send a heartbeat while it still owes the watcher an
-//! update.
+//! Watches a bucket with an ordered consumer. Checks that the node sends no heartbeat while an update is still
+//! undelivered.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,8 @@ use super::{BUCKET, KEYS, NANOS_PER_MS, Program};
 use crate::{count::Count, say};
 
 const HEARTBEAT_MS: u64 = 100;
-/// At a heartbeat, the watcher must have every update that was known this long ago (`docs/nats.md` says two seconds).
+/// When a heartbeat arrives, the watcher must already have received every update that has been known for this long.
+/// `docs/nats.md` promises two seconds.
 const MAX_STALENESS_US: u64 = 2_000_000 + 2 * HEARTBEAT_MS * 1_000;
 /// The watcher disconnects from a node that has sent nothing for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,8 +45,8 @@ impl Program {
         let (mut seen, mut last, mut heard_us) = (BTreeMap::new(), (0, 0), world.now_us());
         while self.home.is_some() || !self.dice.permille(20) {
             let received = conn.next(SILENCE_TIMEOUT).await?;
-            // A heartbeat is checked only if it arrives on time after the previous message. A late heartbeat may come
-            // from a process that was paused, and so be outdated.
+            // Check a heartbeat only if it arrives on time after the previous message. A late heartbeat can be
+            // outdated, because the node's process might have been paused.
             let is_punctual =
                 world.now_us() - std::mem::replace(&mut heard_us, world.now_us()) < 2 * HEARTBEAT_MS * 1_000;
             if let Some(update) = received.to_delivery(BUCKET) {

@@ -44,12 +44,12 @@ impl Received {
         lines.find_map(|line| line.strip_prefix(header)?.strip_prefix(": ")?.parse().ok())
     }
 
-    /// Returns the body as JSON. A status has none, which gives `null`.
+    /// Parses the body as JSON. Returns `null` for a status message, which has no body.
     pub(super) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 
-    /// Returns `None` unless a consumer has delivered this message.
+    /// Parses the message as a delivery from a consumer. Returns `None` for any other message.
     pub(super) fn to_delivery(&self, stream: &'static str) -> Option<Delivered> {
         let mut numbers = self.reply.strip_prefix("$JS.ACK.")?.split('.').skip(2);
         let mut next = || numbers.next()?.parse().ok();
@@ -105,7 +105,7 @@ impl Conn {
         self.write(&format!("UNSUB {sid}\r\n")).await
     }
 
-    /// Sends a message with a new inbox, and returns the inbox's id, from 1. `header` may be empty.
+    /// Sends a message with a new reply inbox, and returns the inbox's id. The ids start at 1. `header` can be empty.
     pub(super) async fn send(&mut self, subject: &str, header: &str, body: &str) -> Option<u64> {
         self.last_sid += 1;
         let (sid, inbox) = (self.last_sid, self.inbox(self.last_sid));
@@ -131,7 +131,8 @@ impl Conn {
         self.unsubscribe(sid).await.map(|()| answer)
     }
 
-    /// Sends a request to `$JS.API.<name>`. Returns `None` for an error as well.
+    /// Sends a request to `$JS.API.<name>`, and returns the answer. Returns `None` if no answer arrives or the answer
+    /// is an error.
     pub(super) async fn api(&mut self, name: &str, body: &Value) -> Option<Value> {
         let answer = self
             .request(&format!("$JS.API.{name}"), "", &body.to_string())

@@ -1,4 +1,4 @@
-//! Pulls the messages of a consumer. Most are acknowledged, and some are returned or forgotten.
+//! Pulls the messages of a consumer. Acknowledges most messages, nacks some, and leaves some unanswered.
 
 use serde_json::json;
 use tokio::time::sleep;
@@ -16,8 +16,8 @@ impl Program {
         }
     }
 
-    /// Makes one pull, waits for its end, and answers its messages. `careless` is the share of messages that it does
-    /// not acknowledge, in thousandths.
+    /// Sends one pull request, waits until the pull ends, and then answers the received messages. `careless` is the
+    /// share of messages that are not acknowledged, in thousandths.
     pub(crate) async fn pull(&mut self, consumer: Consumer, batch: u64, careless: u64) -> Option<()> {
         let mut conn = self.connection().await;
         let (stream, name, world) = (consumer.stream(), consumer.name(), self.world());

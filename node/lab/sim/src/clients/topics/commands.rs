@@ -1,4 +1,4 @@
-//! Writes the commands for a request, without the encoder that the product uses.
+//! Encodes the commands for a request. Does not use the product's encoder.
 
 use std::fmt::Display;
 
@@ -8,7 +8,8 @@ use wiber_protocol::{
     topic_op::TopicAction,
 };
 
-/// Returns the command that makes a node write `record` to the log, with its body and without the last line end.
+/// Returns the command that makes a node write `record` to the log. The text includes the body, but not the final line
+/// end.
 pub(super) fn command(record: &Record) -> String {
     let Record { topic, id, body, .. } = record;
     let extras = record.extras();

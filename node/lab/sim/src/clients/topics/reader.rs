@@ -83,7 +83,8 @@ impl KeyReader {
         }
     }
 
-    /// Returns `None` unless the node returned a page and the oracle has checked it.
+    /// Reads one page from the node `host`, and has the oracle check it. Returns `None` if the node returned no page or
+    /// the page could not be checked.
     async fn read(&self, host: usize, topic: &str, query: Query, range: Range) -> Option<()> {
         let world = &self.clients.cluster.world;
         let mut wire = self.clients.connect_to(host)?;

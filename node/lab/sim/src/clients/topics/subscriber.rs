@@ -22,7 +22,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct TableSubscriber {
     clients: Clients,
     dice: Dice,
-    /// The subscriber has everything below this offset.
+    /// The subscriber is up to date for all offsets below this one.
     next: u64,
 }
 
@@ -112,7 +112,8 @@ impl TableSubscriber {
         None
     }
 
-    /// Checks that `records` are all that the subscriber must get up to the offset `last`.
+    /// Checks that `records` are exactly the records that the subscriber must receive, from `self.next` up to the
+    /// offset `last`.
     fn check(
         &mut self,
         wire: &Wire,

@@ -1,7 +1,7 @@
-//! Makes random requests, in the form of the records that must then appear in the log.
+//! Generates random requests. Each request is represented by the records that it must write to the log.
 //!
 //! The nodes apply `max_bytes` and `max_age` exactly only if these limits are small and were set before the records
-//! arrived. A topic that uses these limits therefore has them from its creation on.
+//! arrived. So the workload sets these limits when it creates a topic.
 
 use wiber_protocol::{
     record::{Delay, Extras, Record},
@@ -19,7 +19,7 @@ pub(super) struct Workload {
     name: String,
     dice: Dice,
     made: u64,
-    /// The topics and ids of delayed records, some of which are cancelled.
+    /// The topic and the id of each delayed record. The workload cancels some of these records.
     delayed: Vec<(&'static str, String)>,
 }
 
@@ -34,7 +34,7 @@ impl Workload {
         }
     }
 
-    /// Returns the requests that must be done before all others.
+    /// Returns the setup requests, which must complete before any other request.
     pub(super) fn first_requests(&mut self) -> Vec<Vec<Record>> {
         let mut requests = vec![
             self.topic_change_request(TABLE_TOPIC, create_topic_op(Setting::KeepPerKey(Some(1)), false)),
@@ -48,8 +48,8 @@ impl Workload {
             ),
         ];
         if self.dice.permille(300) {
-            // Give one topic of the other clients its own settings. From then on, the cluster's retention must not
-            // delete that topic's records, including those of format 1.
+            // Add settings to a topic that the other clients use. From then on, the cluster's retention must not delete
+            // any record of that topic, not even a record written in format 1.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
             requests.push(self.topic_change_request(TOPICS[2], TopicOp::Set(settings)));
         }

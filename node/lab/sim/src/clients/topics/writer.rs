@@ -1,5 +1,5 @@
-//! A simulated client that sends several requests at once, and repeats each until it has a definite answer. It also
-//! repeats old requests, whose topic may have been deleted since.
+//! A simulated client that sends several requests at once, and retries each until it gets a definite answer. It also
+//! resends completed requests, even if their topic has been deleted since.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     say,
 };
 
-/// In most attempts the client waits only this long, so that it keeps writing while a node is unreachable.
+/// The timeout for most attempts. It is short, so that the client keeps writing while a node is unreachable.
 const IMPATIENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Writer {

@@ -39,8 +39,8 @@ pub struct HandOut {
 #[derive(Default)]
 pub(super) struct GroupOracle {
     groups: BTreeMap<TopicAndGroup, Model>,
-    /// Groups that were deleted or moved to another offset. Their acknowledgements are not checked, because the change
-    /// may have undone them.
+    /// Groups that were deleted or moved to another offset. The oracle does not check their acknowledgements, because
+    /// deleting or moving a group can undo acknowledgements.
     moved: Vec<TopicAndGroup>,
     /// How often the log contains each delivery.
     counted: BTreeMap<HandOut, u64>,
@@ -90,7 +90,8 @@ impl Model {
         next
     }
 
-    /// Returns whether the group passes an offset without a log entry: its record was deleted before any delivery.
+    /// Returns whether the record at `offset` was deleted before its first delivery. The group skips that offset
+    /// without writing a log entry.
     fn ignores(&self, offset: u64, stored: &Topic) -> bool {
         self.delivery_count(offset) == 0 && stored.is_gap(offset)
     }
@@ -204,7 +205,7 @@ impl GroupOracle {
         }
     }
 
-    /// Searches the log for the deliveries in `unproven`, and removes each one that is found from `unproven`.
+    /// Removes each delivery from `unproven` that is now found in the log.
     fn confirm_deliveries(&mut self, world: &World) {
         let (counted, shown) = (&self.counted, &mut self.shown);
         self.unproven.retain(|(hand_out, _)| {
@@ -224,12 +225,13 @@ impl GroupOracle {
 }
 
 impl Oracle {
-    /// Notes that a group member received a delivery. The oracle looks for this delivery in the log later.
+    /// Records that a group member received a delivery. The oracle later checks that the log contains this delivery.
     pub fn record_delivery(&self, hand_out: HandOut, who: &str) {
         self.0.lock().book.unproven.push((hand_out, who.to_owned()));
     }
 
-    /// Notes that a node has confirmed a group member's acknowledgement of the record at `offset`.
+    /// Records that a node confirmed a member's acknowledgement of the record at `offset`. The final checks require
+    /// that record to be done.
     pub fn group_acked(&self, topic: &str, group: &str, offset: u64) {
         self.0
             .lock()

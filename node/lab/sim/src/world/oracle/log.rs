@@ -29,7 +29,7 @@ pub struct Cursor {
     next: u64,
     /// The index of the log's first entry at the last comparison.
     start: u64,
-    /// The entry after which the node's state was last compared.
+    /// The node's applied index when its state was last compared.
     compared: u64,
     has_compared_ids: bool,
 }
@@ -41,25 +41,25 @@ pub(super) struct CommittedLog {
     entries: Vec<(u64, u32)>,
     /// The checksum of every entry ever seen, committed or not, by index and term.
     seen: BTreeMap<(u64, u64), u32>,
-    /// The records of each topic since its offsets began at 1, including deleted ones.
+    /// All records of each topic, including deleted records. A topic's list is cleared when its offsets restart at 1.
     topics: BTreeMap<String, Vec<Arc<Stored>>>,
     pub(super) model: Topics,
     pub(super) is_format_2: bool,
-    /// The last entry that any node was seen to have applied.
+    /// The highest applied index that the oracle has seen on any node.
     pub(super) applied: u64,
     /// The last entry that cleaning has copied or deleted.
     pub(super) copied: Option<u64>,
     lamport: u64,
     /// All records, by Lamport time.
     places: BTreeMap<u64, Arc<Stored>>,
-    /// For each entry, by index, the time at which its newest record was first sent, in simulated microseconds.
+    /// For each entry, by index: when a client first sent the entry's newest record, in simulated microseconds.
     asked_us: BTreeMap<u64, u64>,
     /// The index of the last entry that retention deleted.
     pub(super) cut: Option<u64>,
     /// The size of each entry in bytes, by index.
     bytes: Vec<u64>,
-    /// The entries that leaders sent, by index. The oracle takes an entry from here if retention deleted it before the
-    /// oracle could read it from a node.
+    /// The entries that leaders sent, by index. They are the fallback if retention deletes an entry before the oracle
+    /// can read it from a node.
     sent: BTreeMap<u64, Vec<Bytes>>,
 }
 
@@ -81,7 +81,8 @@ impl CommittedLog {
         self.places.get(&logical_time).map(Arc::as_ref)
     }
 
-    /// Finds a received record, by its Lamport time if possible: a topic that was deleted can use its offsets again.
+    /// Finds a received record in the log. Searches by Lamport time if the record has one, because a recreated topic
+    /// reuses its offsets.
     pub(super) fn find(&self, shown: &ReceivedRecord) -> Option<&Stored> {
         match shown.logical_time() {
             Some(logical_time) => self.at_time(logical_time),
@@ -89,7 +90,7 @@ impl CommittedLog {
         }
     }
 
-    /// Returns whether the oracle knows every entry that it has seen a node apply.
+    /// Returns whether the oracle's log contains every entry that a node was seen to apply.
     pub(super) fn is_current(&self) -> bool {
         self.applied < self.len()
     }
@@ -105,7 +106,7 @@ impl CommittedLog {
         stored.is_some_and(|stored| stored.line.logical_time == record.logical_time)
     }
 
-    /// Returns whether a pattern subscription may leave the record out without a notice.
+    /// Returns whether a pattern subscription is allowed to omit the record without notifying the subscriber.
     pub(super) fn may_be_skipped(&self, record: &RecordLine) -> bool {
         let has_settings = self.model.current(&record.topic).settings.is_some();
         (has_settings || TOPICS_WITH_GAPS.contains(&record.topic.as_str()))
@@ -118,7 +119,7 @@ impl CommittedLog {
         self.bytes.iter().skip(after).sum()
     }
 
-    /// Lets the offsets of a deleted topic begin at 1 again.
+    /// Forgets the records of a deleted topic, so that its offsets start at 1 again.
     pub(super) fn restart_topic_offsets(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
@@ -163,8 +164,8 @@ impl CommittedLog {
         self.topics.get(topic).map_or(0, |records| records.len() as u64)
     }
 
-    /// Finds a committed entry that the oracle could not read from a node, among the entries that leaders sent. `term`
-    /// is the term of a later committed entry, so the entry at `index` has at most this term.
+    /// Looks up a committed entry among the entries that leaders sent. Used when the oracle could not read the entry
+    /// from a node. `term` is the term of a later committed entry, so the entry at `index` cannot have a higher term.
     fn find_missed_entry(&self, index: u64, term: u64) -> Option<StoredEntry> {
         let versions = self.sent.get(&index)?.iter();
         let read = versions.filter_map(|bytes| Some((Entry::decode(bytes.clone()).ok()?.log_id.term, bytes)));
@@ -255,8 +256,8 @@ impl Oracle {
             world.count(Count::Purged);
             cursor.start = purged;
         }
-        // Skip the entries before the retention cut. After a node has installed a snapshot, its log may still have old
-        // entries there that were never committed.
+        // Skip the entries before the retention cut. After a node installs a snapshot, that part of its log can still
+        // contain old entries that were never committed.
         let cut = replica.state().upkeep.cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
@@ -285,8 +286,9 @@ impl Oracle {
             if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
-            // Compare topics only from log format 2 on. In format 1, a snapshot already lacks the records that a later
-            // retention entry deletes, so a node that starts from it would differ from the model.
+            // Compare topics only in log format 2 or later. In format 1, a snapshot already omits records whose
+            // deletion comes in a later retention entry. A node that starts from that snapshot would differ from the
+            // model.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
@@ -308,7 +310,7 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
     while next <= end {
         let page = match replica.fetch(topic, next, 1_000, READ_BYTES).await {
             Ok(page) => page,
-            // Retention may delete records while this function reads the topic.
+            // Retention has deleted records during this read, so continue at the topic's new start.
             Err(FetchError::OutOfRange { start, .. }) if start > next => {
                 next = start;
                 continue;
@@ -339,8 +341,8 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
     }
 }
 
-/// Calls [`wiber_state::State::check`]. Skips the call for some mutants (deliberate bugs), which it would detect before
-/// the oracles that they are meant to test.
+/// Calls [`wiber_state::State::check`], unless one of certain mutants (deliberate bugs) is active. These mutants exist
+/// to test other oracles, and this check would detect them first.
 fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
     use wiber_state::mutant::{Mutant, is_broken};
     let own = [
@@ -353,7 +355,8 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::DeletedChildNotCounted,
         Mutant::StepsOutliveJob,
     ];
-    // Check less often as ended jobs accumulate, so that the cost of the checks per entry stays constant.
+    // Check less often as ended jobs accumulate. Each check then takes longer, so this keeps the average cost per entry
+    // constant.
     let is_due = state
         .applied
         .is_none_or(|at| at.index.is_multiple_of(1 + state.ended_job_count() / 16));

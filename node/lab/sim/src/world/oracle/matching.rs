@@ -11,15 +11,15 @@ pub(super) struct ConsecutiveRecords {
     pattern: Pattern,
     after: u64,
     until: u64,
-    /// The subscriber was told that retention deleted records up to this Lamport time. It must still receive those that
-    /// were not deleted.
+    /// The subscriber was told that retention deleted records up to this Lamport time. Any record in that range that
+    /// was not deleted must still be delivered.
     skipped: u64,
 }
 
 impl Oracle {
-    /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
-    /// `until` are their Lamport times. The check is deferred until the oracle next reads the nodes' logs, which may
-    /// show a deletion.
+    /// Checks that a subscriber missed no record between two consecutively received records, whose Lamport times are
+    /// `after` and `until`. The check is deferred until the oracle next reads the nodes' logs, because a deletion there
+    /// could explain a gap.
     pub fn check_no_record_missed(
         &self,
         who: &str,
@@ -42,16 +42,16 @@ impl Oracle {
         self.0.lock().log.last_lamport_time()
     }
 
-    /// Returns the upper limit for the lag that a node reports to a subscriber whose last record has the Lamport time
-    /// `after`. The limit can be higher than the true lag, because nodes only estimate the lag.
+    /// Returns the highest lag that a node is allowed to report to a pattern subscriber. `after` is the Lamport time of
+    /// the subscriber's last record. The limit can exceed the true lag, because nodes only estimate the lag.
     pub fn max_pattern_lag(&self, pattern: &Pattern, after: u64) -> u64 {
         let inner = self.0.lock();
         let first_index = inner
             .log
             .index_after(after)
             .saturating_sub(u64::from(STATE_LIMITS.segment_entries));
-        // Widen the limit if cleaning has copied these entries: the node's estimate may include a whole chunk of
-        // copies, which can cover many index segments.
+        // Widen the limit if cleaning has copied these entries. The node's estimate can then include a whole chunk of
+        // copies, and one chunk can cover many index segments.
         let first_index = if Some(first_index) <= inner.log.copied {
             0
         } else {
@@ -61,8 +61,8 @@ impl Oracle {
         all.filter(|record| record.log_index >= first_index).count() as u64
     }
 
-    /// Returns the first wanted record that is later than the Lamport time `after` and not later than `until`. The
-    /// returned `bool` is true if the oracle already knows the log up to `until`.
+    /// Returns the first wanted record with a Lamport time greater than `after` and at most `until`. The returned
+    /// `bool` is true if the oracle has already read the log up to `until`.
     pub fn first_matching(
         &self,
         pattern: &Pattern,

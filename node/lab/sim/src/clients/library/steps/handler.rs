@@ -1,7 +1,7 @@
-//! One run of a handler, built from the Rust library's primitives as `docs/protocol.md` describes it.
+//! One run of a job handler. It is built from the Rust library's primitives, as described in `docs/protocol.md`.
 //!
-//! A job's data determines its steps and children, so each run repeats them. Before each write, the worker may stall until its
-//! receipt is stale, fail or crash.
+//! A job's data determines its steps and children, so they are the same in every run. Before each write, the worker can
+//! fail, crash, or stall until its receipt is stale.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) enum Action {
 
 /// Why a run ends before its job is done.
 pub(super) enum Exit {
-    /// The job sleeps, or the worker has given up a request.
+    /// The job is now asleep, or the worker has abandoned a request.
     Leave,
     Fail,
     Reject,
@@ -67,7 +67,7 @@ impl<'a> Run<'a> {
             .expect("a receipt ends with its delivery")
     }
 
-    /// Runs the handler and answers. Returns false if the worker crashes.
+    /// Runs the handler, and then reports the job's outcome to the cluster. Returns false if the worker crashes.
     pub(super) async fn work(self, knows_steps: bool) -> bool {
         let Self {
             program,
@@ -93,7 +93,7 @@ impl<'a> Run<'a> {
         Box::pin(self.answer_job(ended)).await
     }
 
-    /// Returns false if the worker crashes instead.
+    /// Reports the job's outcome to the cluster. Returns false if the worker crashes instead.
     pub(super) async fn answer_job(&self, ended: Result<(), Exit>) -> bool {
         let Self {
             program,
@@ -129,7 +129,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// Returns the handler's steps with their names. A child's data is its parent's data, a slash, and the child's position.
+    /// Returns the handler's steps with their names. A child's data has the form `<parent's data>/<child's position>`.
     fn actions(&self) -> Vec<(String, Action)> {
         let path = &self.record.text;
         let (dice, level) = (self.program.clients.dice(path, 0), path.matches('/').count());
@@ -174,7 +174,7 @@ impl<'a> Run<'a> {
         (0..count).map(action).collect()
     }
 
-    /// Takes one action, unless its outcome is stored.
+    /// Runs one action, unless an earlier run has already stored its outcome.
     pub(super) async fn run_action(&self, name: &str, action: Action) -> Result<(), Exit> {
         Box::pin(self.handle(vec![(name.to_owned(), action)])).await
     }
@@ -237,7 +237,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Sends a request, and sometimes again as if its answer was lost.
+    /// Sends the request that stores `step`. Sometimes sends it again, to simulate a lost answer.
     async fn write(&self, step: &Step) -> Result<Stepped, Exit> {
         let (program, world) = (self.program, self.program.world());
         self.maybe_stall_or_fail().await?;
@@ -263,8 +263,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Runs a step and stores its value. The value contains the delivery's number, so the oracle can tell which run
-    /// stored the value that a later run reads.
+    /// Runs a step and stores its value. The value contains the delivery number. When a later run reads the value, the
+    /// oracle uses that number to identify the run that stored it.
     async fn run_step(&self, name: &str, messages: Vec<Publish>) -> Result<Option<String>, Exit> {
         let (dice, delivery) = (&self.program.dice, self.delivery());
         self.program.oracle().report_step(Report::Ran {
@@ -291,7 +291,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Lists the children in pieces whose sizes differ from run to run. A rerun sometimes lists a wrong child.
+    /// Sends the list of children in pieces. The piece sizes differ from run to run. A rerun sometimes lists a wrong
+    /// child on purpose.
     async fn list_children(
         &self,
         name: &str,
@@ -362,8 +363,8 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // With `--pairs`, a parent always fails if a child has no result. This applies only from the log format on in
-        // which a retry of the parent can produce the missing results.
+        // With `--pairs`, a parent always fails if a child has no result. This requires `FLOWS_FORMAT` or later,
+        // because only then can a retry of the parent produce the missing results.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.pick_job_behaviour() {

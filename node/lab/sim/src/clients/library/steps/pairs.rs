@@ -1,9 +1,9 @@
-//! Tests two features together on one job. Each pair has its own queue, and a *meeting*: the client that acts as the queue's
-//! producer and operator.
+//! Tests two features together on one job. Each pair of features has its own queue and its own `FeaturePairRun`, the
+//! client that acts as the queue's producer and operator.
 //!
-//! The queue's main job runs until the meeting lets it end. Meanwhile the meeting starts the first feature, and then the
-//! second. Each time, it waits until the log or an answer shows the feature's effect, so faults can delay a meeting but
-//! cannot prevent it. If the first feature is a join, the second one acts on a child.
+//! The queue's main job runs until this client lets it end. Meanwhile the client starts the first feature, and then the
+//! second. After starting a feature, it waits until the log or an answer shows the effect. So faults can delay the test
+//! of a pair, but cannot prevent it. If the first feature is a join, the second feature acts on a child job.
 
 mod handler;
 
@@ -114,7 +114,7 @@ impl FeaturePairRun {
         self.pair.contains(&feature)
     }
 
-    /// Returns the id of the job on which `feature` acts.
+    /// Returns the id of the job that `feature` acts on.
     fn target_job_id(&self, feature: Feature) -> &'static str {
         if self.pair == [Feature::Join, feature] {
             CHILD_JOB_ID
@@ -199,7 +199,7 @@ impl FeaturePairRun {
         self.enqueue(jobs).await;
     }
 
-    /// Wakes or retries the main job, if the first feature has made it sleep or die.
+    /// Wakes the main job if the first feature put it to sleep. Retries the job if that feature made it dead.
     async fn let_handler_run(&self) {
         if self.pair == [Feature::HeldKeys, Feature::Signal] {
             self.program.signal_flow(self.queue, MAIN_JOB_ID.to_owned()).await;
@@ -231,8 +231,8 @@ impl FeaturePairRun {
             AwaitedInput::Nothing => {}
             AwaitedInput::Signal => program.signal_flow(self.queue, id).await,
             AwaitedInput::Operator => {
-                // The cluster skips the retry if another job has taken this job's unique name. That job waits for the
-                // key that this dead job blocks, so cancel this job.
+                // The cluster skips the retry if a second job has claimed this dead job's unique name. The second job
+                // in turn waits for the key that the dead job blocks. Cancel the dead job to end this deadlock.
                 if program
                     .tolerate_flow_error(job.retry().await)
                     .is_some_and(|of| of.skipped > 0)
@@ -283,8 +283,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Returns whether the queue may get `keep_per_key`. That is allowed only for pairs in which no jobs other than the
-    /// main job and its children share a key.
+    /// Returns whether the test is allowed to set `keep_per_key` on the queue. This requires a pair where only the main
+    /// job and its children share a key.
     fn limits_versions(&self) -> bool {
         self.has(Feature::Join) && (self.has(Feature::Signal) || self.has(Feature::Timeout))
     }
@@ -302,8 +302,9 @@ impl FeaturePairRun {
         }
     }
 
-    /// Changes the queue's settings for `feature`. If the pair includes a join, order by key may be turned off again.
-    /// In log format 5, parent and child then wait for each other until the log switches to the next format.
+    /// Changes the queue's settings for `feature`. If the pair includes a join, sometimes turns order by key off again
+    /// afterwards. In log format 5, parent and child then wait for each other until the log switches to the next
+    /// format.
     async fn configure(&self, feature: Feature) {
         let (program, mut changes) = (&self.program, GroupChanges::default());
         let is_older = program.oracle().log_format() < FLOWS_FORMAT;

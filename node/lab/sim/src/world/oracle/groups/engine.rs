@@ -1,8 +1,8 @@
-//! Checks the groups of log format 3, in which `apply` chooses the deliveries.
+//! Checks the groups of log format 3. In this format, `apply` chooses the deliveries, so the log does not contain them.
 //!
-//! The log does not contain these choices. So the oracle applies the log to a *reference*: a state that never restarts,
-//! and with which every node must agree. The reference is not trusted. The oracle tracks separately which records are
-//! done, and checks each choice of the reference against that.
+//! To learn the deliveries, the oracle applies the log to a *reference*: a state that never restarts. Every node must
+//! agree with the reference. The oracle does not trust the reference either. It tracks separately which records are
+//! done, and uses that to check each delivery that the reference chooses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,10 +38,10 @@ pub(super) struct GroupTracking {
     pulls: Vec<u64>,
     /// The number of each record's last delivery.
     receipts: BTreeMap<u64, u64>,
-    /// The holder of each record's last delivery.
+    /// The token of the worker that received each record's last delivery, by offset.
     tokens: BTreeMap<u64, u64>,
-    /// The workers (holders) whose attempts do not count because a disk was full. A worker may receive these attempts
-    /// again.
+    /// The tokens of the workers whose attempts do not count, because a disk was full. Their jobs can be redelivered
+    /// with the same attempt number.
     excused: BTreeSet<u64>,
     /// The deliveries without an answer, by their numbers.
     held: BTreeMap<u64, HeldJob>,
@@ -52,15 +52,15 @@ pub(super) struct GroupTracking {
     redriven: BTreeSet<u64>,
     /// The offsets of the dead letters that were already redriven or dropped.
     settled: BTreeSet<u64>,
-    /// The last value that an accepted change has named for each setting.
+    /// For each setting, the value from the last accepted change that included this setting.
     settings: BTreeMap<&'static str, wiber_protocol::settings::Value>,
 }
 
 struct HeldJob {
     token: u64,
     offset: u64,
-    /// When the worker's timeout for this job began: at the delivery, or at the same worker's last answer to an earlier
-    /// delivery.
+    /// The start of the worker's timeout for this job. This is the time of the delivery, or of the same worker's last
+    /// answer to an earlier delivery.
     since_ms: u64,
 }
 
@@ -69,11 +69,13 @@ struct HeldJob {
 pub(super) struct Results {
     /// The body of each job's result.
     stored: BTreeMap<String, String>,
-    /// The result bodies whose outcome a worker was told, each with whether it was reported as stored.
+    /// The outcomes of finishes, as reported to workers. Each item is a result body, and whether it was reported as
+    /// stored.
     claims: Vec<(String, bool)>,
-    /// The accepted answers to each delivery of a job, by its number.
+    /// The accepted answers to each delivery of a job, by delivery number.
     answers: BTreeMap<u64, Vec<LastAnswer>>,
-    /// The answers whose outcome a worker was told, each with whether it reportedly took effect.
+    /// The outcomes of answers, as reported to workers. Each item is the delivery number, the answer, and whether it
+    /// was reported to have taken effect.
     told: Vec<(u64, LastAnswer, bool)>,
 }
 
@@ -113,7 +115,8 @@ impl Results {
 }
 
 impl Oracle {
-    /// Notes whether a worker was told that its answer took effect. The answer must be the only one with this `receipt`.
+    /// Records whether a worker was told that its answer took effect. Call it only if no other answer was sent with
+    /// this `receipt`.
     pub(crate) fn record_answer_outcome(&self, receipt: &str, answer: LastAnswer, took_effect: bool) {
         let delivery = receipt
             .rsplit('-')
@@ -127,7 +130,8 @@ impl Oracle {
         self.0.lock().book.results.told.push(told);
     }
 
-    /// Notes that a worker was told whether its finish has stored the result `body`.
+    /// Records what a worker was told about its finish: `is_stored` is true if the result `body` was reported as
+    /// stored.
     pub(crate) fn record_finish_outcome(&self, body: &str, is_stored: bool) {
         self.0
             .lock()
@@ -139,7 +143,7 @@ impl Oracle {
 }
 
 impl Model {
-    /// Notes an answer that the reference has accepted.
+    /// Applies a worker's answer to the model. The reference has already accepted the answer.
     fn answer(
         &mut self,
         world: &World,
@@ -249,8 +253,8 @@ impl Model {
 }
 
 impl Inner {
-    /// Applies a change of a group, a dead letter or a finish to the model. `outcomes` are the results in the reference
-    /// state.
+    /// Applies a group change, a dead letter or a finish to the model. `outcomes` are the results that the reference
+    /// state produced for it.
     pub(in crate::world::oracle) fn work(
         &mut self,
         world: &World,
@@ -358,7 +362,7 @@ impl Inner {
         }
     }
 
-    /// Notes an accepted change in the form of the older log formats.
+    /// Applies an accepted group operation of an older log format to the model.
     fn apply_older_format_op(&mut self, world: &World, record: &Record, op: &GroupOp) {
         match &op.action {
             GroupAction::DeadLetter { topic, offset } => {
@@ -442,8 +446,8 @@ impl Inner {
                 } in group.held_deliveries(holder, checked)
                 {
                     let delivery = u32::try_from(attempt).unwrap_or(u32::MAX);
-                    // Accept the same attempt number again, because an attempt that never reached a worker is repeated
-                    // under its number.
+                    // Accept a repeated attempt number. If an attempt never reached a worker, the redelivery reuses its
+                    // number.
                     let count = model.delivery_count(offset);
                     if !model.must_still_process(offset, stored)
                         || !(count..=count + 1).contains(&delivery)
@@ -482,7 +486,8 @@ impl Inner {
                 }
             }
             model.check_pending(world, group, stored, now_ms);
-            // While records need their dead letters, the dead-letter topic has settings that exempt it from retention.
+            // Copy the dead-letter topic's settings from the reference. While records need their dead letters, these
+            // settings exempt the topic from retention.
             let dead = key.dead_topic();
             let settings = self
                 .reference

@@ -1,8 +1,9 @@
-//! Checks queues against an independent model. This file models their records, and [`jobs`] the jobs of each group.
+//! Checks queues against an independent model. This file models the queues' records, and [`jobs`] models the jobs of
+//! each group.
 //!
-//! The model is computed from the requests in the log. From the reference state, it takes only the deliveries and which
-//! requests were accepted. A record may be deleted by a purge, a limit or the cluster's retention, and otherwise only
-//! when it is done.
+//! The model is computed from the requests in the log. It uses the reference state only to learn the deliveries and
+//! which requests were accepted. A record must not be deleted before it is done, except by a purge, a limit or the
+//! cluster's retention.
 
 mod jobs;
 mod lanes;
@@ -28,10 +29,10 @@ use crate::{count::Count, topic_names::QUEUES, world::World};
 #[derive(Default)]
 pub(super) struct Queues {
     all: BTreeMap<String, Queue>,
-    /// The topic, the offset and the id of each job of which a client was told.
+    /// The topic, the offset and the id of each job that a node reported to a client.
     named: Vec<(String, u64, String)>,
-    /// The counts that clients were told. Each item has the group, the last entry that was committed before the request, and
-    /// the counts.
+    /// The job counts that nodes reported to clients. Each item is the group, the index of the last entry committed
+    /// before the request, and the counts.
     listed: Vec<(Key, u64, JobCounts)>,
 }
 
@@ -40,22 +41,24 @@ struct Queue {
     records: Records,
     groups: BTreeMap<String, Jobs>,
     settings: Option<TopicPolicy>,
-    /// The ids of all records, by offset, and of the changes that were made.
+    /// `ids` maps the offset of every record to its id. `changes` contains the ids of the applied changes.
     ids: BTreeMap<u64, String>,
     changes: BTreeSet<String>,
-    /// The records up to this offset need not be kept for `keep_done_ms`, because a disk was full.
+    /// A disk was full, so the nodes are allowed to delete the records up to this offset before `keep_done_ms` has
+    /// passed.
     hurried: u64,
-    /// The shortest time for which the current entry had to keep done records. `None` without `retention: done`.
+    /// The shortest retention time for done records that was in effect during the current entry. `None` without
+    /// `retention: done`.
     keep_ms: Option<u64>,
 }
 
 #[derive(Default)]
 struct Records {
     live: BTreeMap<u64, Stored>,
-    /// What the current entry has purged.
+    /// The offsets of the records that the current entry purged.
     purged: BTreeSet<u64>,
-    /// The records that a limit or a time to live may have deleted in the current entry. They may also still exist,
-    /// because a limit deletes done records first.
+    /// The records that the current entry was allowed to delete because of a limit or a time to live. They can also
+    /// still exist, because a limit deletes done records first.
     at_risk: BTreeSet<u64>,
 }
 
@@ -116,7 +119,8 @@ impl Queue {
         self.groups.values_mut().for_each(|jobs| jobs.begin_entry(state));
     }
 
-    /// Marks the records that the settings allow to be deleted now. Near a limit, done records are deleted at once.
+    /// Marks the records beyond `max_records` as deletable, and updates `keep_ms`. Once the queue reaches three
+    /// quarters of `max_records`, done records can be deleted at once.
     fn mark_deletable_records(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
@@ -253,12 +257,12 @@ impl Queue {
         }
     }
 
-    /// Returns a record or a dead letter that should have been deleted, because no group needs it.
+    /// Returns a record or a dead letter that still exists although no group needs it any more.
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
-            // Skip records that the node cannot delete yet. If a record has no key and was stored before `retention:
-            // done` was set, it can be deleted only once it is the topic's oldest record.
+            // Skip records that the node cannot delete yet. A record without a key that was stored before `retention:
+            // done` was set can be deleted only when it becomes the topic's oldest record.
             let can_go =
                 |at, offset| at == 0 || topic.table().is_some_and(|table| table.get(offset).is_some());
             let (_, offset) = offsets(topic)
@@ -345,7 +349,7 @@ impl GroupOracle {
     }
 }
 
-/// Returns the queue that a record concerns, also as a dead letter.
+/// Returns the queue that a record belongs to. A dead letter belongs to its job's queue.
 pub(in crate::world::oracle) fn queue_of(record: &Record) -> Option<&'static str> {
     let topic = record.topic.strip_prefix("dead.").unwrap_or(&record.topic);
     QUEUES.into_iter().find(|name| topic.starts_with(name))
@@ -410,7 +414,7 @@ impl Oracle {
         self.0.lock().book.queues.all.get(topic).map_or(0, Queue::end)
     }
 
-    /// Notes that a client was told the id of the job at `offset`.
+    /// Records that a node reported `id` as the id of the job at `offset`, for a later check.
     pub(crate) fn record_job_id(&self, topic: &str, offset: u64, id: &str) {
         self.0
             .lock()
@@ -420,7 +424,8 @@ impl Oracle {
             .push((topic.to_owned(), offset, id.to_owned()));
     }
 
-    /// Notes the answer to a request that began when `committed` entries were committed.
+    /// Records a job list that a client received, for a later check. `committed` is the number of entries that were
+    /// committed when the request began.
     pub(crate) fn record_job_list(&self, topic: &str, group: &str, committed: u64, list: &JobList) {
         for (job, id) in list.jobs.iter().filter_map(|job| Some((job, job.id.as_ref()?))) {
             self.record_job_id(topic, job.offset, id);
@@ -429,7 +434,8 @@ impl Oracle {
         self.0.lock().book.queues.listed.push(listed);
     }
 
-    /// Returns a job that must still end before the simulation does.
+    /// Describes a job that has not ended yet but must end before the simulation finishes. Returns `None` if no such
+    /// job remains.
     pub(crate) fn open_job(&self) -> Option<String> {
         let all = &self.0.lock().book.queues.all;
         all.values()

@@ -101,8 +101,8 @@ impl Inner {
                 Upkeep::Expire { last_index } => {
                     self.apply_retention_cut(world, who, stored.index, last_index);
                 }
-                // Only count cleaning, and leave the model unchanged, because cleaning must change nothing that clients
-                // see.
+                // For a cleaning entry, update the statistics but not the model of the topics. Cleaning must not change
+                // anything that clients see.
                 Upkeep::Chunk(chunk) => {
                     let is_new = Some(chunk.first_index) > self.log.copied;
                     world.count(if is_new {
@@ -150,8 +150,8 @@ impl Inner {
             {
                 continue;
             }
-            // Keep the records of queues and the jobs' hidden records (notes) out of this model: queues are checked
-            // separately, and no reader may see a note. Both kinds still use up Lamport times.
+            // Keep two kinds of records out of this model. Queue records are checked separately. Notes (the jobs'
+            // hidden records) must never be visible to readers. Both kinds still use up Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::is_task_record(&records[0])
                 || steps::is_flow_record(&records[0])
@@ -227,9 +227,9 @@ impl Inner {
                     record.topic
                 ));
             }
-            // The log contains the record a second time. The nodes skip this copy only if they remember its id or know
-            // that the id has expired. If they know neither and a client chose the id, they store the record twice, so
-            // fail.
+            // This record is in the log a second time. The nodes skip the copy only if they remember its id, or can
+            // tell that the id has expired. Otherwise they store the record twice, which fails the simulation if a
+            // client chose the id.
             let is_known = self.window.result(&record.topic, &record.id).is_some()
                 || self.window.is_too_old(&record.topic, &record.id);
             if record.client_id && !is_known {
@@ -310,8 +310,8 @@ impl Inner {
             .map(|(_, asked_us)| *asked_us)
             .max();
         let age_ms = asked_us.map_or(u64::MAX, |asked_us| (world.now_us() - asked_us) / 1000);
-        // The leader's clock may run up to 0.01 % fast, so the leader may have computed a slightly higher age. This
-        // check allows 0.1 %.
+        // The leader's clock can run up to 0.01 % fast, so the age that it computed can be slightly too high. Allow a
+        // margin of 0.1 %.
         let at_most_ms = age_ms.saturating_add(age_ms / 1_000 + 1);
         let is_old = self.retention.max_age_ms.is_some_and(|max| at_most_ms >= max);
         let kept_bytes = self.log.bytes_after(last);
@@ -332,7 +332,8 @@ impl Inner {
     }
 }
 
-/// Checks that the record's offset is higher than every offset that a client knew before the record was first sent.
+/// Checks real-time order: the record's offset must be higher than every offset that any client had seen before the
+/// record was first sent.
 fn check_real_time_order(world: &World, known: &KnownPublish, offset: u64) {
     world.count(Count::RealTime);
     if offset <= known.floor {

@@ -1,5 +1,6 @@
-//! The workers that test a pair of features. The handler of the main job or of its first child performs its part of
-//! each feature that begins, and extends its job's deadline meanwhile. All other jobs end at once.
+//! The workers that test a pair of features. Whenever a feature begins, the handler of the main job (or of its first
+//! child) performs the worker's side of that feature. The handler keeps extending its job's deadline meanwhile. All
+//! other jobs end at once.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -14,11 +15,11 @@ use crate::{
 };
 
 const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
-/// After its job is cancelled, a handler keeps running for this many extension requests. Together they last longer than
-/// the job's ack timeout.
+/// The number of extension requests that a handler still sends after its job is cancelled. Sending them all takes
+/// longer than the job's ack timeout.
 const EXTENSIONS_AFTER_CANCEL: u32 = 5;
-/// The names of two joins. The children of the first have the pair's options. The second is used if the cluster refuses the
-/// first.
+/// The names of two joins. The children of `JOIN` have the job options of the feature pair. If the cluster refuses
+/// them, the handler uses `PLAIN_JOIN` instead.
 const JOIN: &str = "parts";
 const PLAIN_JOIN: &str = "plain";
 
@@ -101,8 +102,8 @@ impl FeaturePairRun {
     /// Lists children with the options of the pair, or plain children if the cluster refuses those.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD_JOB_ID, "sibling"]);
-        // In log format 5, do not use children with a key if the second feature turns on order by key, because that can
-        // block such a child.
+        // In log format 5, do not give the children a key if the second feature turns on order by key. Turning it on
+        // can block a child that has a key.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
         if is_safe && run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {
@@ -133,8 +134,8 @@ impl FeaturePairRun {
         run.run_action(PLAIN_JOIN, join).await
     }
 
-    /// Extends the job's deadline once. After a cancellation, the handler is slow to stop, like a handler inside a long
-    /// call.
+    /// Extends the job's deadline once. If the job was cancelled, keeps sending extensions for a while, to simulate a
+    /// handler that is stuck in a long call.
     async fn extend(&self, run: &Run<'_>) -> Result<(), Exit> {
         for _ in 0..EXTENSIONS_AFTER_CANCEL {
             let extended = run.group.extend(run.receipt).await;

@@ -1,7 +1,8 @@
-//! Models the state of each job of one group, as the log implies it.
+//! Models the state of each job of one group, based on the log.
 //!
-//! The log does not show everything: for example, when a lost worker is given up, or which of two deletions in one
-//! entry came first. So a job has a list of possible states, which usually has one item.
+//! The log does not show everything. For example, it does not show when the group gives up on a lost worker, or the
+//! order of two deletions within one entry. So the model keeps a list of possible states for each job. The list usually
+//! has one item.
 
 mod audit;
 mod deliveries;
@@ -27,7 +28,7 @@ const GONE_STATES: States = &[Cancelled, Lost];
 
 pub(super) struct Jobs {
     pub key: Key,
-    /// The offset and the attempt of the current entry's deliveries.
+    /// The offset and the attempt number of each delivery in the current entry.
     pub deliveries: Vec<(u64, u32)>,
     settings: GroupPolicy,
     /// Whether the group has ever had order by key. It matters because keys stay locked for a while after the order is
@@ -56,7 +57,7 @@ struct Job {
     is_new: bool,
     has_started: bool,
     attempts: u64,
-    /// Whether the last attempt may have reached no worker, so that it does not count.
+    /// True if the last attempt possibly never reached a worker. In that case, the attempt does not count.
     may_be_unsent: bool,
     due_ms: u64,
     /// The number of the last delivery.
@@ -64,10 +65,10 @@ struct Job {
     /// When the job was acknowledged. Set only for the job of a queue in log format 5 or later.
     done_ms: Option<u64>,
     hold: Option<UnansweredDelivery>,
-    /// The offset of the latest dead letter. After a redrive, it stands in for the record.
+    /// The offset of the job's latest dead letter. After a redrive, the dead letter replaces the job's original record.
     letter: Option<u64>,
-    /// Set if the job's stored message is deleted: the states in which the job may end without an acknowledgement, and
-    /// whether the group may notice the deletion late.
+    /// Set once the job's stored message is deleted. Contains the end states that the job can then reach without an
+    /// acknowledgement, and whether the group is allowed to notice the deletion late.
     fate: Option<(States, bool)>,
 }
 
@@ -96,7 +97,8 @@ impl Job {
         (self.states, self.fate) = (states, None);
     }
 
-    /// Ends a delivery without the worker's answer.
+    /// Ends a delivery that the worker has not answered. `is_unsent` is true if the delivery possibly never reached the
+    /// worker.
     fn release(&mut self, is_unsent: bool) {
         (self.hold, self.may_be_unsent) = (None, is_unsent);
         if self.is_open() {
@@ -171,8 +173,9 @@ impl Jobs {
         ));
     }
 
-    /// Returns whether the group had the counts `told` after the entry `since` or a later entry. A node whose clock is
-    /// ahead of the log may count running jobs as retrying, so this difference is tolerated.
+    /// Returns whether the reported counts `told` match the group's counts after the entry `since`, or after any later
+    /// entry. Does not distinguish running from retrying jobs, because a node whose clock is ahead of the log can count
+    /// a running job as retrying.
     pub(super) fn had_counts(&self, told: JobCounts, since: u64) -> bool {
         let merged = |counts: JobCounts| JobCounts {
             running: 0,
@@ -193,8 +196,9 @@ impl Jobs {
         self.all.get(&offset).map(|job| !job.is_open())
     }
 
-    /// Returns when the job was acknowledged, from which time `keep_done` counts. Returns `None` if `keep_done` counts
-    /// from the record's arrival. That includes a job with a dead letter, which had ended earlier.
+    /// Returns when the job was acknowledged. The `keep_done` period starts at that time. Returns `None` if the period
+    /// starts at the record's arrival instead. That is also the case for a job with a dead letter, because that job had
+    /// already ended once.
     pub(super) fn done_ms(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }
@@ -211,7 +215,7 @@ impl Jobs {
             .any(|job| job.letter == Some(letter) && (job.is_open() || job.states == [Dead]))
     }
 
-    /// Returns the offsets of the jobs that have not ended or are dead, and are not meant to be stuck.
+    /// Returns the offsets of the jobs that are unfinished or dead. Omits the jobs that are stuck on purpose.
     pub(super) fn open_jobs(&self) -> impl Iterator<Item = u64> {
         let all = self
             .all

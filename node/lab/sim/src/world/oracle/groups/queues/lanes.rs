@@ -1,7 +1,8 @@
 //! Checks the limits of one group, and that its lanes are served round robin.
 //!
-//! The oracle does not always know a job's exact state, so each count is a range. Limits are checked against the lowest
-//! possible count. A job is expected to start only if even the highest possible count allows it.
+//! The oracle cannot always determine a job's exact state, so each count is a range. It reports a violated limit only
+//! if even the lowest possible count exceeds the limit. It expects a job to start only if even the highest possible
+//! count allows the start.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +17,12 @@ pub(super) struct Lanes {
     deferred_until_ms: BTreeMap<String, u64>,
     /// The time and the key of each delivery. The key is `Err` if the log does not show it.
     starts: Vec<(u64, Result<Option<String>, ()>)>,
-    /// The length of `starts` when the group's rate last changed. The next field is the same for any setting of the
-    /// lanes.
+    /// The length of `starts` when the group's rate last changed. `settings_since` is its length when any lane setting
+    /// last changed.
     rate_since: usize,
     settings_since: usize,
-    /// For each job that has been ready to start while its lane had no running job: how many turns each other lane has had
-    /// since then.
+    /// The jobs that are ready to start while their lane has no running job, by offset. Each value is the job's lane,
+    /// and the number of deliveries that each other lane has had while the job waited.
     passed_over: BTreeMap<u64, (String, BTreeMap<String, u64>)>,
 }
 
@@ -75,8 +76,8 @@ impl Lanes {
         own
     }
 
-    /// Returns the limit that forbids a start in the lane of `key`. `running` has the keys of the running jobs. With
-    /// `is_wary`, uncertain cases count towards the limits, too. Otherwise only certain ones do.
+    /// Returns the limit that forbids starting a job in the lane of `key`. `running` contains the keys of the running
+    /// jobs. If `is_wary` is true, uncertain cases count towards the limits too.
     pub(super) fn blocking_limit(
         &self,
         group: &GroupPolicy,
@@ -91,8 +92,8 @@ impl Lanes {
         });
         let is_used_up = |rate: Option<Rate>, since: usize, of_lane: bool| {
             rate.is_some_and(|Rate { count, per_ms }| {
-                // If uncertain cases count, widen the period by 20 ms: a time slice of an earlier rate may still apply,
-                // and no simulated rate has a longer slice.
+                // With `is_wary`, widen the period by 20 ms. A time slice of an earlier rate can still be in effect,
+                // and no simulated rate has a slice longer than 20 ms.
                 let time_ms = if is_wary { per_ms + 20 } else { per_ms };
                 let starts = self.starts[if is_wary { 0 } else { since }..].iter().rev();
                 let recent = starts.take_while(|(ms, _)| ms + time_ms >= now_ms);
@@ -142,8 +143,8 @@ impl Lanes {
         }
     }
 
-    /// Records a delivery. If `in_turn` is set, also checks fairness: returns a job of another lane that has waited for
-    /// more than one round of this lane.
+    /// Records a delivery in the lane of `key`. If `in_turn` is true, also checks fairness: returns a job of another
+    /// lane if this lane has had more deliveries than its weight while that job waited.
     pub(super) fn note_start(
         &mut self,
         group: &GroupPolicy,
@@ -167,12 +168,13 @@ impl Lanes {
         overdue.next()
     }
 
-    /// Keeps only the jobs for which `waits` returns true, and forgets the others.
+    /// Removes a job from `passed_over` unless `waits` returns true for its offset.
     pub(super) fn retain_waiting(&mut self, waits: impl Fn(u64) -> bool) {
         self.passed_over.retain(|offset, _| waits(*offset));
     }
 
-    /// Notes the jobs that may start while their lanes have no running job.
+    /// Starts tracking `jobs` for the fairness check, and stops tracking all other jobs. These jobs are ready to start,
+    /// and their lanes have no running job.
     pub(super) fn note_starving(&mut self, jobs: &BTreeMap<u64, &str>) {
         self.retain_waiting(|offset| jobs.contains_key(&offset));
         for (offset, lane) in jobs {

@@ -9,9 +9,10 @@ use super::{super::Records, CheckedEntry, GONE_STATES, Job, Jobs, OPEN_STATES, S
 use crate::count::Count;
 
 impl Jobs {
-    /// Sets the expected end states of the jobs whose messages the entry has purged, or has otherwise deleted (`lost`).
-    /// In two cases, the group may notice a deletion late. A deletion by the cluster's retention (`is_cut`) is noticed
-    /// only in a later entry. Before log format 4, any deletion is noticed only when the job is due.
+    /// Sets the expected end states of the jobs whose messages the entry purged, or deleted in another way (`lost`).
+    ///
+    /// The group is allowed to notice a deletion late in two cases. It notices a deletion by the cluster's retention
+    /// (`is_cut`) only in a later entry. Before log format 4, it notices any deletion only when the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -41,7 +42,7 @@ impl Jobs {
         }
     }
 
-    /// Checks the group after an entry. `keeps_letters` says whether its topic has `retention: done`.
+    /// Checks the group after an entry. `keeps_letters` is true if the group's topic has `retention: done`.
     pub(in super::super) fn audit(&mut self, step: CheckedEntry<'_>, records: &Records, keeps_letters: bool) {
         let Some(group) = step.state.consumers.get(&self.key) else {
             return step.world.fail(format!("{:?} has vanished", self.key));
@@ -52,7 +53,8 @@ impl Jobs {
         for (&offset, job) in &mut self.all {
             match job.hold {
                 Some(hold) if group.delivery_held_by(hold.token, offset) == Some(job.receipt) => {
-                    // Jobs that started before order by key was turned on may keep running concurrently.
+                    // Two jobs with the same key are allowed to run concurrently if both started before order by key
+                    // was turned on.
                     let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
                         *key == job.key && (*is_in_order || hold.is_in_order)
                     };
@@ -95,8 +97,8 @@ impl Jobs {
         }
     }
 
-    /// Lets retrying jobs wait for their key. Once order by key is turned on, such a job may be queued behind an older
-    /// or a running job with the same key.
+    /// Updates the possible states of retrying jobs that might be waiting for their key. Once order by key is turned
+    /// on, a retrying job can be queued behind an older or a running job with the same key.
     fn queue_retries(&mut self) {
         let is_behind = |offset: u64, key: &Option<String>| {
             let mut others = self
@@ -160,7 +162,7 @@ impl Jobs {
             &mut listed,
         );
         let listed: BTreeMap<_, _> = listed.iter().map(|job| (job.offset, job.state)).collect();
-        // A job that has ended may be missing from the list, because the group remembers only some ended jobs.
+        // The list can omit a job that has ended, because the group remembers only some ended jobs.
         let is_right = |(offset, job): &(&u64, &Job)| match listed.get(offset) {
             Some(state) if *state <= Dead || job.is_open() => job.states.contains(state),
             _ => !job.is_open(),

@@ -57,9 +57,9 @@ impl Jobs {
                 is_overdue: false,
                 is_in_order: self.settings.order == Order::Key,
             });
-            // Skip the check of the lanes' round robin in two cases. From the third attempt on, the job may have
-            // crashed two workers, and such a job is delivered out of turn. And an unresponsive member gets no
-            // redeliveries, so its jobs may be out of turn, too.
+            // Skip the check of the lanes' round robin in two cases. First, from the third attempt on, the job might
+            // have crashed two workers, and the group then delivers it out of turn. Second, an unresponsive member gets
+            // no redeliveries, so the jobs that it does get can be out of turn.
             let in_turn = attempt < 3 && !holder.is_silent();
             if let Some(other) = self
                 .lanes
@@ -120,7 +120,8 @@ impl Jobs {
             return Some("it has ended");
         };
         let is_overtaken = |(earlier, other): (&u64, &Job)| {
-            // A job of higher priority may stay ahead of an older job if it started before order by key was turned on.
+            // A job with a higher priority is allowed to stay ahead of an older job, if it started before order by key
+            // was turned on.
             let keeps_lead = job.has_started && !other.has_started && job.priority > other.priority;
             other.key == job.key
                 && other.is_open()
@@ -163,8 +164,8 @@ impl Jobs {
             })
     }
 
-    /// Checks that no member is idle while a job may start. Also records the lanes that have waiting jobs but no
-    /// running job.
+    /// Checks that no member is idle while a job is ready to start. Also records the lanes that have waiting jobs but
+    /// no running job.
     pub(super) fn check_lanes(
         &mut self,
         CheckedEntry { world, state }: CheckedEntry<'_>,
@@ -237,8 +238,8 @@ impl Jobs {
         self.lanes.note_starving(&starving);
     }
 
-    /// Returns whether the stored message of a pending job is deleted. The job's key is then gone, so a change of the
-    /// lanes cannot tell which lane the job belongs to.
+    /// Returns whether the group has lanes and a pending job whose stored message is deleted. The key was deleted with
+    /// the message, so the job's lane cannot be recomputed when the lanes change.
     fn has_unknown_lane(&self, group: &Consumer) -> bool {
         self.settings.lanes > 0
             && group

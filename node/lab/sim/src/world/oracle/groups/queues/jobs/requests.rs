@@ -1,4 +1,4 @@
-//! Follows the answers of workers and the requests of operators, and checks their outcomes.
+//! Applies the workers' answers and the operators' requests to the model, and checks their outcomes.
 
 use wiber_protocol::{
     jobs::{
@@ -218,7 +218,8 @@ impl Jobs {
         (count, count)
     }
 
-    /// Notes that a purge cancels the redriven jobs that it selects.
+    /// Sets `Cancelled` as the expected end state of each open, redriven job that the purge selects by `before` and
+    /// `key`.
     pub(in super::super) fn purge_redriven(&mut self, before: u64, key: Option<&str>) {
         for (_, job) in self.all.range_mut(..before) {
             if job.is_open() && job.letter.is_some() && (key.is_none() || job.key.as_deref() == key) {
@@ -227,7 +228,7 @@ impl Jobs {
         }
     }
 
-    /// Notes the dead letter of the job at `offset`.
+    /// Records that the job at `offset` got a dead letter at the offset `letter`.
     pub(in super::super) fn record_dead_letter(&mut self, world: &World, offset: u64, letter: u64) {
         match self.all.get_mut(&offset) {
             Some(job) if job.is_open() && job.attempts >= job.max_attempts(&self.settings) => {
