@@ -14,7 +14,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyh
     done
 }
 
-/// Returns a runtime on which several threads can block.
+/// Returns a multi-threaded runtime, so that several threads can call `block_on` at the same time.
 pub(crate) fn shared_runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder

@@ -290,7 +290,8 @@ impl ScheduleName {
         Ok((schedules, name))
     }
 
-    /// Returns why the list of all schedules lacks this name.
+    /// Returns the error for a name that is missing from the list of all schedules: `NoSuchSchedule`, or the advice to
+    /// pass `--queue` if several queues have a schedule with this name.
     async fn not_found(&self, client: &Client) -> Result<ScheduleError, ScheduleError> {
         let (name, all) = (&self.name, client.schedules().await?);
         let shared = all.iter().find(|of| of.name == format!("{}/{name}", of.topic));

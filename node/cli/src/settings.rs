@@ -1,5 +1,5 @@
-//! The settings of groups and topics as options and as output. Both follow from the tables in
-//! [`wiber_protocol::settings`].
+//! Defines the command-line options for the settings of groups and topics, and prints these settings. The options and
+//! the output are both generated from the tables in [`wiber_protocol::settings`].
 
 use clap::{
     Arg, ArgMatches, Args, Command, FromArgMatches,
@@ -16,7 +16,7 @@ pub(crate) type GroupValues = NamedSettings<0>;
 pub(crate) type TopicValues = NamedSettings<1>;
 pub(crate) type LaneValues = NamedSettings<2>;
 
-/// The settings that a command line names.
+/// The settings that the user passed on the command line. `TABLE` selects the settings of groups, topics or lanes.
 #[derive(Clone, Debug)]
 pub(crate) struct NamedSettings<const TABLE: usize>(pub(crate) Values);
 

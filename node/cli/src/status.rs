@@ -145,8 +145,8 @@ impl<'a> Report<'a> {
 
     /// Returns the name of the leader: the member that reports itself as leader, in the highest term.
     ///
-    /// If no member does, returns the leader that a follower names, provided that this leader has not answered itself.
-    /// Such a leader may be running at an address that the configuration does not have.
+    /// If no member claims to lead, returns the leader that a follower reports, unless that leader has answered too. A
+    /// leader that has not answered might be running at an address that is missing from the configuration.
     fn leader(&self) -> Option<&str> {
         let taking_part = || {
             let rows = self.rows.iter().filter(|row| row.standing.takes_part());
@@ -166,9 +166,9 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// Returns the problems for which the exit code is 1: members without an answer or an address, running nodes that do not
-    /// take part in the cluster, a leader without a majority, or no leader. A stopped node that is not a member is a problem
-    /// only if the user named it with `--addr` (`is_configured` is false).
+    /// Returns the problems that cause exit code 1: members without an answer or an address, running nodes that do not
+    /// take part in the cluster, a leader without a majority, or no leader. A stopped node that is not a member is a
+    /// problem only if the user named it with `--addr` (`is_configured` is false).
     fn problems(&self, is_configured: bool) -> Vec<String> {
         let is_needed = |id: &str| {
             let members = self.members.as_ref().filter(|_| is_configured);
@@ -210,7 +210,7 @@ impl<'a> Report<'a> {
     }
 }
 
-/// Returns the line with the ages of the newest backups. It is empty if no node knows of one.
+/// Returns the line with the ages of the newest backups, or an empty string if no node reports a backup.
 fn backup_line(report: &Report<'_>) -> String {
     let age = |of: fn(BackupAges) -> Option<u64>, kind: &str| {
         let ages = report.rows.iter().filter_map(|row| of(row.status()?.backups?));
@@ -297,7 +297,8 @@ pub(crate) fn run(options: &StatusOptions) -> anyhow::Result<()> {
 /// Prints the status, and returns the problems found. With `--watch`, returns no problems.
 async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<Vec<String>> {
     let style = output::style();
-    // With `--addr`, the names of the nodes are not known, so the board cannot check who answers.
+    // With `--addr`, the node names are unknown, so `StatusBoard` cannot check that the expected node answers at each
+    // address.
     let is_configured = options.nodes.config_file().is_some();
     let mut board = StatusBoard::new(specs, is_configured);
     let attention = attention::Watcher::default();
@@ -393,7 +394,7 @@ mod tests {
         assert_eq!(report.problems(true), expected);
     }
 
-    /// Regression test: `--wait` ended while a new member had a small part of the log.
+    /// `--wait` must keep waiting while a new member has copied only a small part of the log.
     #[test]
     fn a_learner_still_copies() {
         let mut node = answer("n1", Role::Leader, 1, Some("n1"));

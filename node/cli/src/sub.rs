@@ -26,7 +26,7 @@ use crate::{
     runtime, topic, when,
 };
 
-/// The output buffer is written to stdout at this size in bytes, or as soon as no further record is waiting.
+/// The output buffer is flushed to stdout when it reaches this many bytes, or as soon as no further record is waiting.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, Args)]
@@ -291,11 +291,11 @@ impl Output {
     }
 }
 
-/// Reports failed connections on stderr, but each node only once until a connection succeeds.
+/// Reports connection failures on stderr. Each node is reported only once between two successful connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReport {
-    /// The nodes whose failure was reported since the last successful connection. Being in another cluster is tracked
-    /// separately from a node's other failures.
+    /// The failures reported since the last successful connection, as `(node name, whether the node is in another
+    /// cluster)`. The flag lets "wrong cluster" be reported even after another failure of the same node.
     reported: BTreeSet<(String, bool)>,
 }
 

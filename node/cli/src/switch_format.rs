@@ -10,7 +10,7 @@ use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
 
 use crate::{exit_codes, members, nodes::NodesOptions, output::print};
 
-/// Timeout for the leader's answer. It is longer than the leader waits for a commit.
+/// Timeout for the leader's answer. It is longer than the leader's own timeout for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Args)]
@@ -48,7 +48,7 @@ async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {
         Ok(Answer::Switched { before, log_format }) => {
             Ok(format!("switched from log format {before} to {log_format}\n"))
         }
-        // These statuses mean that the leader does not know the route or the log format.
+        // A leader that runs an older version answers 400 or 404, because it lacks this route or this log format.
         _ if matches!(status.as_u16(), 400 | 404) => bail!("{} runs an older version: upgrade it", leader.id),
         Ok(Answer::Refused { detail }) => bail!("{}: {detail}", leader.id),
         Err(_) => bail!("{}: HTTP {}", leader.id, status.as_u16()),

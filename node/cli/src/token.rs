@@ -1,4 +1,5 @@
-//! `wiber token`: signs a JSON Web Token (RFC 7519) with HS256, with which a user of an application connects to a gateway.
+//! `wiber token`: signs a JSON Web Token (RFC 7519) with HS256. An application's user presents this token to connect to
+//! a gateway.
 
 use std::{
     fs,
@@ -14,7 +15,7 @@ use serde_json::{Map, Value};
 
 use crate::{certs, dm::parse_person, exit::usage_error, exit_codes, nodes, output, when};
 
-/// The name of the file in the data folder that `wiber up --app-port` makes.
+/// The name of the token secret's file. `wiber up --app-port` creates this file in the data folder.
 const SECRET_FILE: &str = "app.secret";
 /// The minimum length of a secret. A gateway refuses a shorter one.
 const MIN_SECRET_BYTES: usize = 32;
@@ -39,7 +40,7 @@ pub(crate) struct TokenOptions {
     app_secret_file: Option<PathBuf>,
 }
 
-/// Returns the file of the secret in a data folder, and makes it if it is missing.
+/// Returns the path of the secret file in `data_root`. If the file is missing, creates it with a random secret.
 pub(crate) fn ensure_secret(data_root: &Path) -> anyhow::Result<PathBuf> {
     let path = data_root.join(SECRET_FILE);
     if !path.exists() {
@@ -49,7 +50,8 @@ pub(crate) fn ensure_secret(data_root: &Path) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Returns the secret file of the cluster in this folder, or else of the only running cluster that has one.
+/// Returns the secret file of the cluster in the current folder. If this folder has no cluster data, looks at the
+/// running clusters instead; exactly one of them must have a secret file.
 fn find_secret() -> anyhow::Result<PathBuf> {
     let (running, here) = (nodes::running::list(), std::env::current_dir()?);
     let data_root = match running.iter().find(|cluster| cluster.folder == here) {

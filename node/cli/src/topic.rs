@@ -71,7 +71,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a running command reads the configuration file again.
 const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Warns if delayed messages remain after a purge or a cancellation. Prints nothing if the user may not list them.
+/// Warns if `topic` still has delayed messages after a purge or a cancellation. Prints nothing if the user lacks the
+/// right to list them.
 pub(crate) async fn warn_of_delayed(client: &Client, topic: &str) {
     if client
         .delayed(topic, None, 1)
@@ -97,12 +98,12 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
     Client::new_secure(&config, options, wiber_net::login::connector())
 }
 
-/// Creates the client of a command that can run for long. It continues with the new nodes when the configuration file
-/// changes, and learns further members from the cluster.
+/// Creates the client for a long-running command. The client switches to the new node list when the configuration file
+/// changes, and also discovers further members from the cluster.
 pub(crate) fn long_running_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes.clone());
-    // Let the client library check the cluster id, too. The command checked it at its start, but the nodes may have
-    // been down then.
+    // Let the client library check the cluster id, too. The command's own check at startup proves nothing if the nodes
+    // were down at that time.
     if let Some(expected) = options.expected_cluster() {
         client.expect_cluster(&expected);
     }

@@ -1,4 +1,4 @@
-//! Formats times in µs, ms or s, depending on their magnitude, and rates.
+//! Formats times and rates. A time is shown in µs, ms or s, depending on its magnitude.
 //!
 //! Every unit is two characters wide, so that the units line up in a right-aligned column.
 

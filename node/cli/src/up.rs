@@ -144,7 +144,8 @@ pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
     runtime::block_on(gateway::run(&binary, options, &cluster, port, &nats))
 }
 
-/// Returns the cluster, and the lines about its NATS ports.
+/// Claims the data folder and the ports, and finds or writes the configuration. Returns the cluster's description and
+/// the output lines that list its NATS addresses.
 fn prepare(options: &UpOptions, claims: &mut ClaimedResources) -> anyhow::Result<(RunningCluster, String)> {
     let folder = std::env::current_dir().context("cannot find the current folder")?;
     let data_root = options

@@ -16,7 +16,7 @@ use crate::{
 const REDRAW_EVERY: Duration = Duration::from_millis(250);
 /// Maximum time that a redraw waits for the nodes' answers. A slower node is shown with its previous answer.
 const REDRAW_WITHIN: Duration = Duration::from_millis(200);
-/// Time between two outputs when each is printed below the one before.
+/// Time between two outputs when they are appended instead of redrawn in place.
 const PRINT_EVERY: Duration = Duration::from_secs(1);
 
 /// Asks the nodes and prints their answers repeatedly, until Ctrl-C or until stdout is closed. On a terminal, a table

@@ -13,8 +13,8 @@ pub(crate) const INVALID_SPAN_ERROR: &str =
 
 const INVALID_DUE_TIME_ERROR: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
                            'tomorrow 9:00' or Unix seconds; for a time span, use --delay";
-/// The earliest accepted Unix time for a delivery: September 2001. A smaller number, as in `--at 9`, was not meant as a
-/// Unix time.
+/// The earliest accepted Unix time for a delivery: September 2001. A smaller number is rejected, because a user who
+/// types `--at 9` does not mean a Unix time.
 const MIN_DUE_US: i64 = 1_000_000_000_000_000;
 
 /// The accepted date formats. `01/02/2026` is not among them, because it could be in January or in February.
@@ -45,7 +45,8 @@ pub(crate) fn parse_due_time(text: &str) -> Result<i64, &'static str> {
     parse_due_time_after(text, &Local::now())
 }
 
-/// Like [`parse_time_at`], but a time of day means its next occurrence, and a time span is refused.
+/// Like [`parse_time_at`], but for future times: a time of day such as `09:00` resolves to its next occurrence, and a
+/// time span such as `10m` is refused.
 fn parse_due_time_after<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
     let text = text.trim();
     if span_before_now(text).is_some() {
@@ -103,8 +104,8 @@ fn parse_time_at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64
     )
 }
 
-/// Parses Unix seconds, milliseconds, microseconds or nanoseconds. From the year 1974 to the year 5137, the number of
-/// digits tells the unit.
+/// Parses a Unix time in seconds, milliseconds, microseconds or nanoseconds. The unit is inferred from the number of
+/// digits, which works for the years 1974 to 5137.
 fn unix_time(text: &str) -> Option<i64> {
     let number = text.strip_prefix('@').unwrap_or(text);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -139,7 +140,8 @@ fn with_zone(text: &str) -> Option<DateTime<Utc>> {
     has_full_year(&time).then(|| time.to_utc())
 }
 
-/// Parses a time without a zone. A day means its start, and a time of day means its latest occurrence.
+/// Parses a time without a zone. A date alone resolves to the start of that day. A time of day alone resolves to its
+/// most recent occurrence.
 fn local_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
     let (today, yesterday) = (now.date(), now.date().pred_opt()?);
     if let Some(time) = time_of_day(text) {

@@ -83,7 +83,7 @@ pub(crate) struct WorkOptions {
     nodes: NodesOptions,
 }
 
-/// Moves the options that a queue does not need under a heading of their own.
+/// Lists the options that apply only to consumer groups, such as `--from-start`, under a separate heading in the help.
 fn with_group_heading(option: Arg) -> Arg {
     match option.get_long() {
         Some("group" | "from-start" | "new" | "offset" | "since") => {
@@ -99,7 +99,7 @@ enum Source<'a> {
     Queue(QueueChanges),
 }
 
-/// The ids of the running jobs by offset, because the event of a cancellation has only the offset.
+/// Maps the offset of each running job to its id, because a cancellation event carries only the offset.
 #[derive(Clone, Default)]
 struct RunningIds(Arc<Mutex<BTreeMap<u64, String>>>);
 
@@ -168,7 +168,8 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
             _ => {}
         }
     };
-    // `Some` once the worker must stop, with the fault if there is one.
+    // `None` while the worker runs. Setting it stops the worker: `Some(Ok(()))` for a normal stop, `Some(Err(text))`
+    // for a failure.
     let stop = watch::Sender::new(None::<Result<(), String>>);
     let command = Arc::new(JobCommand::new(
         options.command.clone(),
@@ -189,9 +190,9 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     let worker = options.worker_name.iter().fold(worker, Worker::name);
     let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
-        // Turn off `hold`, with which the node would extend the jobs' deadlines even while this process is
-        // unresponsive. A job's command runs in its own process and cannot block this one. So an unresponsive worker is
-        // really stuck, and its jobs should go to other workers.
+        // Turn off `hold`. It makes the node extend the jobs' deadlines even while this process is unresponsive. A
+        // job's command runs in a separate process and cannot block the worker. So an unresponsive worker is really
+        // stuck, and its jobs should be redelivered to other workers.
         .hold(false)
         .parallel(options.parallel)
         // Add a margin, so that the command's own timeout fires first and reports the job's stderr.
@@ -221,7 +222,8 @@ fn is_deletion(error: &WorkError) -> bool {
     }
 }
 
-/// Removes the middle of a long error text. The command's whole stderr has already been printed.
+/// Shortens a long error text by removing its middle. Nothing is lost, because the command's whole stderr has already
+/// been printed.
 fn shortened(problem: &str) -> String {
     match problem.split_once(": ") {
         Some((subject, cause)) if stored_error(cause) != cause => {
@@ -240,8 +242,8 @@ async fn run_job(
     /// How long a stopping worker waits before it gives a job back. By then, the worker has stopped asking for jobs, so it
     /// does not receive the same job again.
     const GIVE_BACK_DELAY: Duration = Duration::from_millis(200);
-    // Check that the output can have the job's key. A job from NATS has its subject as its key, which can be longer
-    // than a publish allows.
+    // The output is published with the job's key, so check that key before running the command. A job from NATS uses
+    // its subject as its key, and a subject can exceed the length limit for a published key.
     if let (Some(topic), Some(Err(error))) = (&output, job.key.as_deref().map(check_key)) {
         let text = format!(
             "the command was not run, because its output cannot have the job's key in {topic}: {}; shorten the key, or \

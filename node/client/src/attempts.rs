@@ -1,8 +1,8 @@
-//! Sends a command that changes the cluster's data. If a node gives no definite answer, the next node is tried, until
-//! the deadline passes.
+//! Sends a command that changes the cluster's data. If a node gives no definite answer, the client tries the next node,
+//! until the deadline passes.
 //!
-//! A node that does not answer may still have executed the command. Then the command is sent again only if a second
-//! execution changes nothing, as for a publish. The first copy is [revoked](crate::revoke) before that.
+//! A node that does not answer might still have executed the command. So the client resends the command only if it is
+//! idempotent, as a publish is. Before resending, the client [revokes](crate::revoke) the first copy.
 //!
 //! If no node gives a definite answer, the error is *unavailable* if the command certainly had no effect, and *unknown*
 //! otherwise.
@@ -18,7 +18,7 @@ use crate::{
     reasons::{Failure, Reason, Reasons},
 };
 
-/// Whether a command may be sent again if a node did not answer.
+/// Whether it is safe to resend a command after a node did not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Idempotency {
     /// A second execution of the command changes nothing.
@@ -29,7 +29,7 @@ pub(crate) enum Idempotency {
 
 /// The result of sending a command to one node.
 pub(crate) enum Outcome<T> {
-    /// The node gave a definite answer, which may be an error.
+    /// The node gave a definite answer: a success or an error.
     Done(T),
     /// The command certainly had no effect. `hint` is the node to try next, if the answer named one.
     NotDone { reason: Reason, hint: Option<usize> },
@@ -85,7 +85,7 @@ impl Inner {
         self.retry_in_cluster(None, command, repeat, until, judge).await
     }
 
-    /// Like [`Self::retry_until`]. If `cluster` is set, no node of another cluster gets the command.
+    /// Like [`Self::retry_until`]. If `cluster` is set, the command is sent only to nodes of that cluster.
     pub(crate) async fn retry_in_cluster<T>(
         &self,
         cluster: Option<&ClusterId>,
@@ -134,7 +134,8 @@ impl Inner {
         self.retry_with(Idempotency::Idempotent, until, attempt).await
     }
 
-    /// Like [`Self::retry_until`], with a function that makes an attempt at one node.
+    /// Like [`Self::retry_until`], but calls `try_node` for each attempt. Its arguments are the node's index, and
+    /// whether an earlier attempt might have taken effect.
     pub(crate) async fn retry_with<T, F: Future<Output = Outcome<T>>>(
         &self,
         repeat: Idempotency,
@@ -206,9 +207,9 @@ impl Inner {
             to.publishes.ask_checking_format(command, cluster.cloned(), verbs),
         )
         .await;
-        // After a timeout, mark the connection as lost only if time remains for a retry. The connection is shared, and
-        // a lost connection gets replaced. So otherwise one call with a short deadline would cost all other calls their
-        // connection.
+        // After a timeout, mark the connection as lost only if time remains for a retry. All calls share this
+        // connection, and marking it as lost replaces it. Without this condition, one call with a short deadline would
+        // break the connection for all other calls.
         if answer.is_err() && attempt_end < until {
             self.dialer.lost.mark_lost(to.publishes.name());
         }

@@ -1,4 +1,4 @@
-//! Exponential backoff with jitter, so that clients do not retry in step.
+//! Exponential backoff with jitter, so that clients do not all retry at the same moment.
 
 use std::{sync::Arc, time::Duration};
 

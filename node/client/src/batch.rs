@@ -1,5 +1,5 @@
-//! Publishes several messages atomically. A retry sends the same ids, so the cluster answers it with a duplicate for
-//! each message if an earlier attempt was stored.
+//! Publishes several messages atomically. A retry sends the same message ids. So if an earlier attempt was stored, the
+//! cluster stores nothing again and reports each message as a duplicate.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use crate::{
 
 const BAD_COUNT: LineError = LineError::Usage("a batch has 1 to 1000 messages");
 
-/// Why a batch failed. After [`PublishError::Unknown`], all messages may be stored. Otherwise the call stored none.
+/// Why a batch failed. After [`PublishError::Unknown`], either all messages were stored or none. After any other error,
+/// the call stored none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{error}", .index.map(|at| format!("message {}: ", at + 1)).unwrap_or_default())]
 #[non_exhaustive]
@@ -44,13 +45,14 @@ impl From<PublishError> for BatchError {
 }
 
 impl Client {
-    /// Stores all of the messages or none, and returns a result for each. They may belong to different topics.
+    /// Stores all of the messages or none, and returns a result for each message. The messages can belong to different
+    /// topics.
     ///
-    /// A batch has 1 to 1,000 messages with at most 2 MiB together, or 1 MiB above a raised `limits.max_message`.
-    /// Delayed ones need log format 4. All expectations refer to
-    /// the state before the batch. `deadline` replaces the deadlines of the messages.
+    /// A batch has 1 to 1,000 messages. Their total size is limited to 2 MiB. If `limits.max_message` is raised, the
+    /// total is limited to that value plus 1 MiB. Delayed messages need log format 4. Each message's expectations are
+    /// checked against the state before the batch. `deadline` replaces the deadlines of the messages.
     ///
-    /// A part can be a [job](crate::NewJob::to). From log format 5 on, a job that is a duplicate does not refuse the batch.
+    /// A message can be a [job](crate::NewJob::to). From log format 5 on, a duplicate job does not make the batch fail.
     ///
     /// # Errors
     /// See [`BatchError`]. To send the batch again after [`PublishError::Unknown`], give every message an id.
@@ -80,8 +82,8 @@ impl Inner {
     ) -> Result<Vec<Published>, BatchError> {
         let command = encode(messages, ids)?;
         let judge = |answer: &Answer, may_be_stored| match self.judge_batch(ids, answer) {
-            // This attempt was refused, but report an unknown outcome. An earlier attempt may still be on its way, and
-            // succeed once the cause of the refusal is gone.
+            // This attempt was refused, but report an unknown outcome. An earlier attempt could still be in flight, and
+            // could succeed once the cause of the refusal is gone.
             Outcome::Done(Err(error)) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(PublishError::Unknown(error.to_string()).into()))
             }
@@ -105,7 +107,7 @@ fn encode(messages: &[Publish], ids: &[String]) -> Result<Bytes, BatchError> {
     )
 }
 
-/// Appends the messages of a batch to its first line.
+/// Appends the encoded `messages` to `command`, which contains the batch's first line.
 pub(crate) fn append_messages<'a>(
     mut command: Vec<u8>,
     messages: impl Iterator<Item = (&'a Publish, Option<&'a str>)>,

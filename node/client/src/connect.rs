@@ -1,7 +1,8 @@
-//! Connects to a cluster by the address of one node, and learns the other nodes from it.
+//! Connects to a cluster by the address of one node, and learns the other nodes from that node.
 //!
-//! The nodes name the addresses at which they reach each other. Behind a forwarded port, the same addresses can belong to
-//! another cluster. So the client uses a learned address only after the node there has named the same cluster id.
+//! A node lists the addresses that the nodes use among themselves. If the client connects through a forwarded port,
+//! these addresses can lead to another cluster. So the client uses a learned address only after the node at that
+//! address has reported the same cluster id.
 
 use std::{
     collections::BTreeSet,
@@ -66,8 +67,9 @@ impl Client {
         Ok(client)
     }
 
-    /// Adds the members of the cluster to this client's nodes, and follows their changes until [`Self::set_nodes`] is
-    /// called. [`Self::connect`] does this by itself. The nodes that the client has now stay in use, members or not.
+    /// Adds the cluster's members to this client's nodes, and keeps tracking membership changes until
+    /// [`Self::set_nodes`] is called. [`Self::connect`] already calls this method. The client also keeps using its
+    /// current nodes, even if they are not members.
     ///
     /// # Errors
     /// If no node answers now. The client keeps asking in the background.
@@ -98,7 +100,8 @@ pub(crate) async fn resolve_config(addresses: &str) -> Result<ClusterConfig, Add
 struct Discovery {
     /// The client's discovery epoch when this discovery began. The discovery ends when the client's epoch changes.
     epoch: u64,
-    /// The nodes that the program has specified. They stay in use, because they may be the only route to the cluster.
+    /// The nodes that the program specified. The client keeps using them, because they might be the only route to the
+    /// cluster.
     given: Vec<NodeSpec>,
     learned: Vec<NodeSpec>,
 }
@@ -138,7 +141,8 @@ impl Discovery {
         members.map(drop)
     }
 
-    /// Starts using each of `nodes` that is in the cluster, in addition to the nodes that the program has given.
+    /// Asks each of `nodes` for its cluster id. The client then uses the nodes that report `cluster_id`, in addition to
+    /// the nodes that the program specified.
     async fn add_verified_nodes(&mut self, client: &Inner, cluster_id: &str, mut nodes: Vec<NodeSpec>) {
         let address = |node: &NodeSpec| (node.host.clone(), node.port);
         let mut seen: BTreeSet<_> = self.given.iter().map(address).collect();

@@ -1,4 +1,5 @@
-//! Why a connection to a node could not be opened, or has ended. The public errors contain the text.
+//! Why a connection to a node could not be opened, or has ended. This type is internal: the public errors contain only
+//! its text.
 
 use std::{io, time::Duration};
 

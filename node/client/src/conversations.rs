@@ -21,8 +21,8 @@ use crate::{
 
 /// How long [`Client::send_direct`] waits for the sender's read marker to be updated.
 const READ_MARKER_TIMEOUT: Duration = Duration::from_secs(1);
-/// If a watch's node is silent for this multiple of [`crate::ClientOptions::keepalive`], the watch checks whether the node
-/// is up to date.
+/// A conversation watch checks whether its node is up to date after the node has been silent for this many
+/// [`crate::ClientOptions::keepalive`] intervals.
 const KEEPALIVES_BEFORE_PROBE: u32 = 2;
 
 /// A message from one person to another, for [`Client::send_direct`].
@@ -34,8 +34,8 @@ pub struct DirectMessage {
 }
 
 impl DirectMessage {
-    /// Makes a message. It is stored as `<from>: <text>` with the header `sender`, so that a reader without headers sees the
-    /// sender, too. Fails if a name is empty or too long, or if the text is only white space.
+    /// Creates a message. It is stored as `<from>: <text>` with the header `sender`. The prefix shows the sender even
+    /// to a reader that gets no headers. Fails if a name is empty or too long, or if the text is only white space.
     pub fn new(from: &str, to: &str, text: &str) -> Result<Self, LineError> {
         let topic = topic_of(from, to)?;
         if text.trim().is_empty() {
@@ -106,7 +106,7 @@ impl Client {
         self.inner.ask_in_turn(&line, query.consistency, judge).await
     }
 
-    /// Follows one page of a person's conversations.
+    /// Returns a watch that yields one page of a person's conversations, and yields it again whenever it changes.
     pub fn watch_conversations(&self, query: &ConversationQuery) -> Result<ConversationWatch, LineError> {
         let mut probe = ConversationQuery::new(&query.person);
         probe.after = Some("0-end".to_owned());
@@ -120,8 +120,8 @@ impl Client {
         })
     }
 
-    /// Waits until `node` fails `probe` while another node answers it. If the cluster has no majority, keeps waiting,
-    /// because switching nodes would not help.
+    /// Waits until `node` fails to answer `probe` while another node answers it, which shows that `node` is out of
+    /// date. If the cluster has no majority, keeps waiting, because switching nodes would not help.
     async fn await_outdated(&self, node: usize, probe: &[u8]) -> Reason {
         loop {
             sleep(self.inner.options.keepalive * KEEPALIVES_BEFORE_PROBE).await;
@@ -138,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Sends `line` on a connection of its own, where its wait delays no other command.
+    /// Sends `line` on a new connection, so that waiting for the answer delays no other command.
     async fn ask_on_new_connection(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
         ask_node(&self.inner, node, None, line, parse_page).await
     }

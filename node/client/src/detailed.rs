@@ -1,4 +1,5 @@
-//! Pages and events whose records have their keys. [`crate::RecordLine`] has no field for a key.
+//! Variants of the page and event types whose records include their keys. They exist because [`crate::RecordLine`] has
+//! no field for a key.
 
 use std::sync::Arc;
 
@@ -12,14 +13,16 @@ use crate::{
 pub enum Detailed<E> {
     /// The next record.
     Record(Box<RecordDetails>),
-    /// The table is complete, and all following records are changes. Comes only with
-    /// [`crate::Subscribe::table`]: once, and again if the table is sent anew after a [`crate::Restart`].
+    /// The whole table has been delivered, and all following records are changes to it. Only a
+    /// [`crate::Subscribe::table`] subscription gets this event. It comes once, and again if the table is resent after
+    /// a [`crate::Restart`].
     Live,
     /// A [`crate::SubscriptionEvent`] or [`crate::MemberEvent`] other than `Record`.
     Other(E),
 }
 
-/// An event that waits for the program: `(event, restart that it reports, memory charged for it)`.
+/// An event in the queue to the program: `(event, the restart that the event reports, the memory charged for the
+/// event)`.
 pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<HeldMemory>);
 
 impl<E> Detailed<E> {

@@ -32,8 +32,8 @@ use crate::{
     lost::LostConnections,
 };
 
-/// How long the result of a census is reused to decide whether a node is refused. This keeps retried commands from opening
-/// many connections.
+/// For this long, the client reuses the last census to decide whether to refuse a node. Otherwise each retry of a
+/// command would run a new census, and open many connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
 
 /// A group member gives up if only nodes of other clusters have answered for this long. The delay gives the nodes of a
@@ -47,10 +47,10 @@ pub(crate) type ClusterId = Arc<str>;
 pub(crate) struct OpenedConnection {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Outgoing,
-    /// `None` for a node of the first release, which does not name its cluster.
+    /// The node's cluster id. `None` for a node of the first release, which does not report it.
     pub(crate) cluster: Option<ClusterId>,
-    /// The name by which the connection can be revoked. `None` if the connection only reads, or if the node is too old
-    /// for names.
+    /// The connection's name, which the client needs to revoke the connection. `None` if the connection only reads, or
+    /// if the node is too old to support names.
     pub(crate) name: Option<ConnectionName>,
 }
 
@@ -58,7 +58,8 @@ pub(crate) struct OpenedConnection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionPurpose {
     Reads,
-    /// The connection carries commands that change data. It gets a name, by which the client can revoke it.
+    /// The connection carries commands that change data. The client names the connection, so that it can revoke it
+    /// later.
     Changes,
 }
 
@@ -68,7 +69,8 @@ struct CensusVoters {
     witnesses: Vec<NodeSpec>,
     /// The members that the client's cluster has last listed.
     members: Vec<NodeSpec>,
-    /// The addresses to which a node that was removed from the cluster has last referred the client.
+    /// A node that was removed from the cluster refers clients to other addresses. These are the addresses from the
+    /// latest referral.
     referred: Vec<NodeSpec>,
     /// When the client refused a node of another cluster. Reset to `None` when a node of the client's own cluster
     /// answers.
@@ -76,8 +78,9 @@ struct CensusVoters {
 }
 
 impl CensusVoters {
-    /// Returns whether most members report the cluster `new`, and no address reports a different cluster. Silent addresses
-    /// are ignored: former members never answer, and must not prevent a switch to a restored cluster.
+    /// Returns whether a majority of the members reports the cluster `new`, and no address reports a different cluster.
+    /// Addresses that do not answer are ignored, because former members never answer and would block the switch to a
+    /// restored cluster.
     fn have_changed_to(&self, new: &str, census: &Census) -> bool {
         let vote = |node| census.vote_of(node);
         let mut votes = self.used.iter().chain(&self.witnesses).filter_map(vote);
@@ -121,7 +124,7 @@ impl Dialer {
         self.cluster.borrow().clone()
     }
 
-    /// Waits until the client has changed from `cluster` to another one. Never returns for `None`.
+    /// Waits until the client has switched from `cluster` to another cluster. If `cluster` is `None`, waits forever.
     pub(crate) fn await_cluster_change(
         &self,
         cluster: Option<ClusterId>,
@@ -134,7 +137,8 @@ impl Dialer {
         }
     }
 
-    /// Sets the nodes that the client uses. In a census, these nodes vote on which cluster is the client's.
+    /// Sets the nodes that the client uses. A census asks these nodes for their cluster id to decide which cluster the
+    /// client belongs to.
     pub(crate) fn set_used_nodes(self: &Arc<Self>, nodes: &[NodeSpec]) {
         let is_changed = std::mem::replace(&mut self.voters().used, nodes.to_vec()) != nodes;
         if is_changed && self.cluster().is_some() {
@@ -160,20 +164,22 @@ impl Dialer {
         }
     }
 
-    /// Stores the addresses to which a node refers the client in its refusal of `NODES`.
+    /// If `line` refuses `NODES` and refers the client to other addresses, stores these addresses.
     pub(crate) fn record_referral(&self, line: &str) {
         if let Some(referred) = NodesLine::referred(line) {
             self.voters().referred = referred;
         }
     }
 
-    /// Returns further addresses at which to look for the cluster if none of the nodes in use serves the client.
+    /// Returns the last known members and the referred addresses. The client looks for the cluster there if none of its
+    /// current nodes serves it.
     pub(crate) fn fallback_addresses(&self) -> Vec<NodeSpec> {
         let voters = self.voters();
         [&voters.members[..], &voters.referred].concat()
     }
 
-    /// Returns whether, for a long time, the client has reached only nodes of another cluster to which it may not switch.
+    /// Returns whether the client has reached only nodes of another cluster for `FOREIGN_CLUSTER_TIMEOUT`, without
+    /// being allowed to switch to that cluster.
     pub(crate) fn is_stranded(&self) -> bool {
         self.voters()
             .stranded_since
@@ -189,7 +195,7 @@ impl Dialer {
         self.open_with(self.outside.connect(node), node, used).await
     }
 
-    /// Like [`Self::open`], with the future that connects.
+    /// Like [`Self::open`], but the caller supplies the future that opens the connection.
     pub(crate) async fn open_with(
         self: &Arc<Self>,
         connecting: Connecting<'_>,
@@ -219,7 +225,8 @@ impl Dialer {
         })
     }
 
-    /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
+    /// Sends `NODES` to `node`, and returns the answer with its cluster id. Returns `None` if the request fails or the
+    /// node reports no cluster.
     pub(crate) async fn query_cluster(&self, node: &NodeSpec) -> Option<NodesLine> {
         let greeted = greeting::greet(self.outside.connect(node), node, &self.options, None).await;
         greeted.ok()?.nodes.inspect(|line| self.record_members(line))
@@ -274,7 +281,8 @@ impl Dialer {
         })
     }
 
-    /// Asks all addresses for their cluster, until further answers cannot change the result or take too long.
+    /// Asks all addresses for their cluster id. Stops as soon as the missing answers cannot change the result, or after
+    /// a timeout.
     async fn take_census(&self, known: Option<(&NodeSpec, NodesLine)>) -> Census {
         let mut census = {
             let voters = self.voters();
@@ -323,8 +331,9 @@ impl Dialer {
         choice.is_majority
     }
 
-    /// Repeats the census in the background until a majority names the same cluster. A census otherwise runs only for a
-    /// new connection, so a wrong choice would last as long as the client's connections.
+    /// Repeats the census in the background until a majority reports the same cluster. Without this task, a census runs
+    /// only when a connection is opened. The client could then stay with the wrong cluster for as long as its
+    /// connections last.
     fn start_confirming_cluster(self: &Arc<Self>) {
         if !self.is_confirming.swap(true, Ordering::Relaxed) {
             tokio::spawn(repeat_census(Arc::downgrade(self), self.options.keepalive));
@@ -337,8 +346,8 @@ async fn repeat_census(dialer: Weak<Dialer>, pause: Duration) {
         sleep(pause).await;
         let Some(dialer) = dialer.upgrade() else { return };
         let _counting = dialer.last.lock().await;
-        // Clear the flag first, so that a change of the addresses during this census starts another task. If that has
-        // happened, the flag is set again afterwards, and this task ends.
+        // Clear `is_confirming` before the census, so that an address change during the census starts a new task. The
+        // new task sets the flag again. The `swap` below sees that, and ends this task.
         dialer.is_confirming.store(false, Ordering::Relaxed);
         if dialer.apply_census(&dialer.take_census(None).await)
             || dialer.is_confirming.swap(true, Ordering::Relaxed)

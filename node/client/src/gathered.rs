@@ -73,8 +73,9 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
         for (request, caller) in requests.iter().zip(callers) {
             let answer = match &mut together {
                 Ok(answers) => Ok(answers.next().expect("each request has an answer")),
-                // Resend this request alone, because the refusal may concern only another request of the batch. The
-                // exception is `not_marked`, which concerns the cluster and thus all requests.
+                // The refusal might have been caused by another request in the batch, so resend this request alone. Do
+                // not resend after `not_marked`: that error concerns the whole cluster, so every request would fail
+                // again.
                 Err(ReadError::Rejected(why))
                     if !why.starts_with("ERR not_marked") && requests.len() > 1 && !caller.is_closed() =>
                 {

@@ -1,8 +1,8 @@
 //! Consumer groups: each record is delivered to one member, and redelivered if that member does not acknowledge it.
 //!
-//! A member connects to any node, follows redirects, and joins again when that node
-//! is lost. When its connection ends, its unacknowledged records are delivered again. So a record may be
-//! delivered more than once, and the code that processes records must tolerate this or check [`RecordLine::delivery`].
+//! A member connects to any node, follows redirects, and joins again when that node is lost. When the member's
+//! connection ends, the group redelivers the member's unacknowledged records. So a record can arrive more than once.
+//! The code that processes records must tolerate duplicates or check [`RecordLine::delivery`].
 
 mod ack;
 mod deliveries;
@@ -92,8 +92,9 @@ impl GroupOptions {
         self
     }
 
-    /// Sends the timeout and the number of attempts only until the first successful join. Without this option, a member that
-    /// rejoins overwrites any changes that others have made to these settings.
+    /// Sends the acknowledgement timeout and the maximum number of delivery attempts only until the first successful
+    /// join. Without this option, the member sends them on every rejoin, and so overwrites changes that others have
+    /// made to these settings.
     #[must_use]
     pub fn set_once(mut self) -> Self {
         self.sets_once = true;
@@ -156,10 +157,11 @@ pub enum MemberEvent {
         /// The last deleted offset.
         last: u64,
     },
-    /// The connection was lost or could not be opened. The member joins again by itself. Its unacknowledged records
-    /// will be delivered again.
+    /// The connection was lost or could not be opened. The member rejoins automatically, and the group redelivers its
+    /// unacknowledged records.
     ///
-    /// Also reports that the cluster was replaced or that the topic began at offset 1 again; see [`Member::restart`].
+    /// This event also reports a restart: the cluster was replaced, or the topic's offsets began at 1 again. See
+    /// [`Member::restart`].
     Disconnected {
         /// The node's name, and why the connection failed.
         reason: String,
@@ -218,9 +220,11 @@ impl Member {
         Some(event)
     }
 
-    /// Returns the cause if the last event was a [`MemberEvent::Disconnected`] that reports a restart. The member continues
-    /// at the group's position in the new cluster or topic. Earlier records can no longer be acknowledged, because their
-    /// offsets may now belong to other records: the attempt fails with [`AckError::NotDelivered`].
+    /// If the last event was a [`MemberEvent::Disconnected`] that reports a restart, returns the cause of the restart.
+    /// The member continues at the group's position in the new cluster or topic.
+    ///
+    /// Acknowledging a record from before the restart fails with [`AckError::NotDelivered`], because its offset might
+    /// now belong to another record.
     pub fn restart(&self) -> Option<&Restart> {
         self.restart.as_ref()
     }
@@ -234,7 +238,7 @@ impl Member {
         }
     }
 
-    /// Returns a handle with which other tasks can acknowledge records.
+    /// Returns a handle that lets other tasks acknowledge this member's records.
     pub fn handle(&self) -> MemberHandle {
         self.handle.clone()
     }
@@ -272,13 +276,15 @@ impl MemberHandle {
         self.drain.cancel();
     }
 
-    /// Like [`Self::drain`], and gives back the records that were delivered after the receipt `after`. If `after` is `None`,
-    /// gives back all records. These deliveries do not count as attempts, and the program must ignore any of them that still
-    /// arrive. If `detaches` is true, the member also leaves the group, and its worker keeps the earlier records until their
+    /// Like [`Self::drain`], and also returns records to the group: those delivered after the receipt `after`, or all
+    /// records if `after` is `None`. The returned records use up no delivery attempt. Some of them can still arrive,
+    /// and the program must ignore them.
+    ///
+    /// If `detaches` is true, the member also leaves the group. Its worker keeps the records up to `after` until their
     /// deadlines.
     ///
-    /// Another task must take the member's events meanwhile. Returns `false` if the node or the log format is too old for
-    /// this request.
+    /// Another task must keep reading the member's events during this call. Returns `false` if the node or the log
+    /// format is too old for this request.
     #[doc(hidden)]
     pub async fn stop(&self, after: Option<String>, detaches: bool) -> bool {
         self.drain();
@@ -292,7 +298,7 @@ impl MemberHandle {
         answered.await.unwrap_or(true)
     }
 
-    /// Returns a lease for `record`, with which the program extends the record's deadline while it works. Returns
+    /// Returns a lease for `record`. The program uses the lease to extend the record's deadline while it works. Returns
     /// `None` if the record has no receipt, because the cluster is not in log format 3 yet.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
         self.leases
@@ -310,8 +316,9 @@ impl MemberHandle {
             .await
     }
 
-    /// Acknowledges the records with these offsets, with retries for up to `deadline`. Drop the offsets that you have
-    /// collected when the member reports a [restart](Member::restart).
+    /// Acknowledges the records with these offsets, with retries for up to `deadline`. When the member reports a
+    /// [restart](Member::restart), discard any offsets that you have collected, because they might now belong to other
+    /// records.
     ///
     /// # Errors
     /// See [`AckError`].
@@ -334,8 +341,9 @@ impl MemberHandle {
         self.queue_nack(offset, None, None).await;
     }
 
-    /// Like [`Self::nack_offset`], and waits until the node has answered or the connection has ended. Another task must
-    /// take the member's events meanwhile, because the answer comes between them.
+    /// Like [`Self::nack_offset`], but waits until the node has answered or the connection has ended. Another task must
+    /// keep reading the member's events during this call, because the answer arrives on the same connection, behind
+    /// earlier records.
     pub async fn nack_offset_and_wait(&self, offset: u64) {
         let (waiter, answered) = oneshot::channel();
         self.queue_nack(offset, None, Some(waiter)).await;

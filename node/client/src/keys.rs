@@ -17,9 +17,9 @@ impl Read {
 
     /// Creates a read of the newest record of each key, in the order of their offsets.
     ///
-    /// [`Client::read_all`] reads all pages. To read them yourself, pass each `next_offset` to [`Self::from`] until it is
-    /// above the page's high watermark. A key that changes during the read is returned again. If the key has ended, the new
-    /// record is a tombstone.
+    /// [`Client::read_all`] reads all pages. To read them yourself, pass each `next_offset` to [`Self::from`] until it
+    /// is above the page's high watermark. If a key changes during the read, its new record is returned as well. If the
+    /// key was deleted, that new record is a tombstone.
     pub fn table(topic: impl Into<String>) -> Self {
         let mut read = Self::new(topic, ReadFrom::Offset(0));
         read.select = ReadSelect::Table;
@@ -35,8 +35,8 @@ impl Read {
 }
 
 impl Client {
-    /// Returns the current value of a key, with strong consistency. Its offset is the argument for
-    /// [`crate::Publish::expect_key`].
+    /// Returns the current value of a key, with strong consistency. To update the key only if it is unchanged, pass the
+    /// record's offset to [`crate::Publish::expect_key`].
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -89,7 +89,8 @@ use std::sync::{
 };
 
 pub use bytes::Bytes;
-/// The formats and limits of the protocol. Programs need no dependency of their own on this crate.
+/// The formats and limits of the protocol. Re-exported, so that programs need not depend on `wiber_protocol`
+/// themselves.
 pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
@@ -160,8 +161,8 @@ pub use crate::{
 /// Maximum number of pulls that connect and send their request at the same time, for clients with a memory [`Meter`].
 /// Further pulls wait, so that a burst of pulls does not time out all at once.
 const MAX_CONNECTING_PULLS: usize = 256;
-/// Maximum number of job reads that hold memory from a meter at the same time. Further job reads wait. This leaves memory
-/// for other reads while the job reads wait for a majority.
+/// Maximum number of job reads that reserve memory from a meter at the same time. Further job reads wait. Job reads
+/// keep their memory while they wait for a majority, so without this limit they could starve other reads.
 const MAX_METERED_JOB_READS: usize = 16;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
@@ -191,14 +192,14 @@ struct Inner {
     producer: u64,
     /// The number of message ids made so far.
     sequence: AtomicU64,
-    /// Incremented to stop a running discovery of nodes. A discovery holds this lock while it changes the list of
-    /// nodes.
+    /// A counter that is incremented to stop a running discovery of nodes. A discovery keeps this mutex locked while it
+    /// changes the list of nodes.
     discovery_epoch: Mutex<u64>,
     /// Limits how many metered pulls begin at the same time.
     pull_turns: tokio::sync::Semaphore,
     /// Limits how many metered reads of jobs run at the same time.
     job_read_turns: tokio::sync::Semaphore,
-    /// Ensures that only one of the waits for job results polls its job's state at a time.
+    /// The waits for job results take turns with this semaphore, so that only one wait polls its job's state at a time.
     fate_turn: tokio::sync::Semaphore,
     marks: gathered::RequestBatcher<wiber_protocol::conversation::Mark>,
     removals: gathered::RequestBatcher<people::RemovalQuery>,
@@ -263,15 +264,16 @@ impl Client {
         self.inner.nodes.set(nodes, &self.inner.dialer);
     }
 
-    /// Makes the client wait for the cluster with this id, if it has not reached any cluster yet. Only the first call has an
-    /// effect.
+    /// Sets the id of the cluster that the client must connect to first. Until the client reaches that cluster, it
+    /// refuses nodes of other clusters. Has no effect if the client has already reached a cluster, or after the first
+    /// call.
     pub fn expect_cluster(&self, cluster_id: &str) {
         self.inner.dialer.expected.get_or_init(|| cluster_id.into());
     }
 
-    /// Lets `nodes` vote on which cluster is the client's, even while the client does not use them. Call this if you
-    /// pass only the running nodes to [`Self::set_nodes`]: otherwise a single node of another cluster could be a
-    /// majority.
+    /// Includes `nodes` in the majority vote that decides which cluster the client belongs to, even while the client
+    /// does not use these nodes. Call this if you pass only the running nodes to [`Self::set_nodes`]. Otherwise a
+    /// single node of another cluster could win the vote.
     pub fn set_witnesses(&self, nodes: &[NodeSpec]) {
         self.inner.dialer.set_witnesses(nodes);
     }

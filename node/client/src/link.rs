@@ -4,11 +4,12 @@
 //! The connection is opened for the first command and then kept open. If it fails, each waiting caller learns whether
 //! its command was sent.
 //!
-//! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
-//! batch of a connection holds them back until the node has accepted the `BATCH` line.
+//! A `BATCH` with its messages counts as one command. An older node would store the messages one by one. So for the
+//! first batch on a connection, the client sends the messages only after the node has accepted the `BATCH` line.
 //!
-//! A connection on which an unanswered change may still take effect is recorded as [lost](crate::lost_connection). Once that
-//! connection is revoked, it takes no further commands, and is replaced when the earlier commands have their answers.
+//! If a change gets no answer but could still take effect, its connection is recorded as
+//! [lost](crate::lost). After the client has revoked that connection, it sends no further commands on it.
+//! The client replaces the connection once the earlier commands have been answered.
 
 mod format;
 
@@ -69,7 +70,7 @@ pub(crate) struct Answer {
     /// The answers to the messages of a batch.
     pub(crate) parts: Vec<String>,
     pub(crate) reply: String,
-    /// The cluster of the node, if it names one.
+    /// The node's cluster id, if the node reports it.
     pub(crate) cluster: Option<ClusterId>,
 }
 
@@ -116,7 +117,8 @@ impl Request {
         self.commands.iter().take_while(|byte| **byte != b'\n').count() + 1
     }
 
-    /// Returns whether the answer has a line for each of several messages.
+    /// Returns whether the command is a `BATCH` or a `DONE --with`. The answer to these commands has one line per
+    /// message.
     fn is_batch(&self) -> bool {
         let mut options = self.commands[..self.first_line_bytes() - 1]
             .split(|byte| *byte == b' ')
@@ -146,7 +148,7 @@ pub(crate) struct Link {
     name: Arc<OpenConnectionName>,
 }
 
-/// The name of a link's connection, while that is open.
+/// The name of a link's current connection. `None` while the link has no open connection.
 #[derive(Debug, Default)]
 struct OpenConnectionName(Mutex<Option<ConnectionName>>);
 
@@ -162,7 +164,8 @@ impl Link {
         Self::open_with_stall_timeout(node, dialer, used, dialer.options.attempt_timeout * 2)
     }
 
-    /// Like [`Self::open`], for a node that may be silent for `stall_timeout` before it answers.
+    /// Like [`Self::open`], but with a custom `stall_timeout`: how long the node can stay silent before the connection
+    /// is closed.
     pub(crate) fn open_with_stall_timeout(
         node: &NodeSpec,
         dialer: &Arc<Dialer>,
@@ -191,10 +194,10 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection, by which the connection can be revoked.
+    /// Returns the name of the open connection. The client needs this name to revoke the connection.
     ///
-    /// If a caller stops waiting for a command, one of three things is true: the command was sent on this connection,
-    /// it was sent on a connection that is already recorded as lost, or it will never be sent.
+    /// A caller that stops waiting for a command needs to revoke only this name. The command was either sent on this
+    /// connection, or sent on a connection that is already recorded as lost, or it will never be sent.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -285,7 +288,7 @@ impl LinkTask {
                     connection.fail(&reason);
                 }
                 Err(reason) => {
-                    // Fail the queued requests at once, too. Otherwise, they would wait for further attempts to
+                    // Also fail the queued requests now. Otherwise each of them would wait for another attempt to
                     // connect.
                     let rest = std::iter::from_fn(|| self.queue.try_recv().ok());
                     for request in std::iter::once(first).chain(rest) {
@@ -303,7 +306,8 @@ impl LinkTask {
 /// Whether the node of a connection accepts `BATCH`.
 enum BatchSupport {
     Untried,
-    /// The last command is a `BATCH` line, and these are its unsent messages. No other command may be sent meanwhile.
+    /// The client has sent a `BATCH` line and waits for the node to accept it. The bytes are the batch's unsent
+    /// messages. No other command can be sent meanwhile.
     Asked(Bytes),
     Accepted,
 }
@@ -330,16 +334,16 @@ struct Connection {
     waiting: VecDeque<UnansweredCommand>,
     batches: BatchSupport,
     format: KnownFormat,
-    /// The request that is held back until the node answers `FORMAT`, the most recently sent command. No other command may
-    /// be sent meanwhile.
+    /// The request that waits for the node's answer to `FORMAT`. While it is set, `FORMAT` is the last command sent,
+    /// and no other command can be sent.
     held: Option<Request>,
     /// While the answer to a batch arrives, the number of its messages that are still unanswered.
     missing_parts: u64,
     /// The lines received so far of an incomplete answer.
     arriving: Answer,
     arrived_bytes: usize,
-    /// The start of `stall_timeout`: when bytes last arrived, or when the client began to wait for an answer, if that
-    /// was later.
+    /// `stall_timeout` is measured from this time: the last arrival of bytes, or the start of the wait for an answer,
+    /// whichever is later.
     alive_at: Instant,
 }
 
@@ -424,8 +428,8 @@ impl Connection {
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
             tokio::select! {
-                // The first branch that is ready runs. The later branches cannot starve, because the amount of data in
-                // flight is limited.
+                // `biased` always prefers the earlier branches. They cannot starve the later branches, because the
+                // amount of data in flight is limited.
                 biased;
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return ConnectionError::Closed,

@@ -39,8 +39,8 @@ impl TopicPages {
 }
 
 impl Client {
-    /// Returns a topic with its counts and settings, or `None` if there is no such topic. Without a majority of the nodes or
-    /// the right to read the topic, the newest changes may be missing.
+    /// Returns a topic with its counts and settings, or `None` if there is no such topic. The result can miss the
+    /// newest changes if the cluster has no majority, or if the user lacks the right to read the topic.
     pub async fn topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
         if let Err(reason) = self
             .inner
@@ -53,7 +53,7 @@ impl Client {
     }
 
     pub(crate) async fn listed_topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
-        // Search the listing for the exact name, because the name is used as a pattern and may match other topics.
+        // The listing treats `name` as a pattern, so it can include other topics. Search it for the exact name.
         let mut pages = self.topic_pages(Some(name));
         while let Some(page) = pages.next().await? {
             if let Some(topic) = page.into_iter().find(|topic| topic.topic.as_str() >= name) {
@@ -167,7 +167,7 @@ impl Client {
         Ok(groups.into_iter().map(|group| group.line).collect())
     }
 
-    /// Like [`Self::groups`], with the counts of each group's jobs by state, and whether it is paused.
+    /// Like [`Self::groups`], but also returns for each group its job counts by state, and whether the group is paused.
     pub async fn groups_detailed(&self, pattern: Option<&str>) -> Result<Vec<GroupDetails>, ReadError> {
         let command = encode_command(&Command::Groups { pattern })?;
         let mut without_members = None;

@@ -1,5 +1,5 @@
-//! Tracks the lost connections: those on which the client has sent a change and has given up waiting for the answer.
-//! Such a change may still take effect.
+//! Tracks the lost connections. A connection is lost if the client sent a change on it and then stopped waiting for the
+//! answer. That change could still take effect.
 //!
 //! The client revokes these connections before its next change ([`crate::revoke`]).
 
@@ -10,11 +10,11 @@ use std::{
 
 use wiber_protocol::revocation::ConnectionName;
 
-/// The answer after which a change may still take effect.
+/// A node's answer when the commit timed out. The change can still take effect afterwards.
 pub(crate) const COMMIT_TIMEOUT_ANSWER: &[u8] = b"ERR timeout_waiting_commit";
 
-/// The names of the lost connections. The client sends no change until this set is empty again. So the set never has
-/// more names than there were connections open at the same time.
+/// The names of the lost connections. The client sends no change until it has revoked all of them. So the set is
+/// bounded by the number of connections that were open at the same time.
 #[derive(Debug, Default)]
 pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 

@@ -1,8 +1,8 @@
 //! Lets a program that reads on behalf of many clients, such as the gateway, keep all their records within one memory
 //! budget.
 //!
-//! The library reports the memory that it uses, and asks before it receives more than a few KiB. The program decides
-//! when the library may go on.
+//! The library reports its memory use to the program's meter. Before it receives more than a few KiB, it asks the meter
+//! for a reservation, and waits until the meter grants it.
 
 use std::{fmt, sync::Arc};
 
@@ -14,18 +14,18 @@ use crate::Client;
 /// The approximate size in bytes of a parsed record without its content.
 const RECORD_OVERHEAD_BYTES: usize = 512;
 
-/// What the library holds memory for.
+/// The purpose of a piece of memory that the library reports to its meter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holding {
     /// Records that wait for the program.
     Queued,
-    /// Bytes from a node that do not form a whole record or answer yet.
+    /// Bytes received from a node that are not yet a complete record or answer.
     Receiving,
     /// Records that are held back so that [`crate::Subscribe::order`] can sort them.
     HeldBack,
 }
 
-/// What the library is about to receive.
+/// The kind of data that the library is about to receive, and needs a memory reservation for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// The rest of one record.
@@ -38,7 +38,7 @@ pub enum Need {
     LargePage(usize),
 }
 
-/// A reservation of memory. The library drops it when it has received what it needed.
+/// A memory reservation. The library drops it once the data has been received.
 pub type Room = Box<dyn Send + Sync>;
 
 /// The budget of a client; see [`Client::metered`].
@@ -49,19 +49,19 @@ pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Stops counting memory that was counted with [`Self::add`].
     fn release(&self, holding: Holding, bytes: usize);
 
-    /// Returns whether the library should hold as little as it can. It then receives in small steps, or delivers
-    /// held-back records early.
+    /// Returns whether memory is short for this purpose. If it is, the library receives data in small steps, or
+    /// delivers held-back records early.
     fn is_scarce(&self, holding: Holding) -> bool;
 
-    /// Returns a future if a subscription or member must wait before it queues another record.
+    /// Returns `None` if a subscription or member can queue another record now. Otherwise returns a future that it must
+    /// await first.
     fn pause(&self) -> Option<BoxFuture<'_, ()>>;
 
     /// Waits until the budget has enough memory for `need`, and reserves that memory.
     fn room(&self, need: Need) -> BoxFuture<'_, Room>;
 
-    /// Returns the factor, at least 1, by which a subscription or member lengthens its wait before it reconnects.
-    /// Without longer waits, the reconnects of thousands of readers would keep the program busy while the cluster is
-    /// down.
+    /// Returns a multiplier, at least 1, for the wait of a subscription or member before it reconnects. Without longer
+    /// waits, thousands of reconnecting readers would keep the program busy while the cluster is down.
     fn backoff_factor(&self) -> u32;
 }
 

@@ -1,21 +1,21 @@
-//! Finds out why a node is silent: there may be no new records, or the node does not receive them, for example because its
-//! disk is full or it is cut off from the others.
+//! Finds out why a node sends no records. Either there are no new records, or the node has stopped receiving them, for
+//! example because its disk is full or it is cut off from the other nodes.
 
 use tokio::time::{Instant, sleep};
 
 use crate::{Inner, reasons::Reason};
 
-/// A silent node is asked whether it has the newest records after the time [`crate::ClientOptions::keepalive`]. The
-/// pause between two questions doubles up to this many times `keepalive`.
+/// After a node has been silent for [`crate::ClientOptions::keepalive`], the client checks whether the node has the
+/// newest records. The pause between two checks then doubles, up to this many times `keepalive`.
 const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 impl Inner {
     /// Waits until `node` lacks the newest records while another node has them. Returns the reason and the other node.
     /// If the cluster has no majority, keeps waiting, because no node can then confirm that it has the newest records.
     ///
-    /// With `is_shared`, the reader is on a shared connection, and shares the results of the checks with other such
-    /// readers. If the reader has a `key`, the check reads only that key, because the user may have no right to read
-    /// other keys.
+    /// `is_shared` means that the reader is on a shared connection. Readers on shared connections reuse each other's
+    /// check results. If the reader has a `key`, the check reads only that key, because the user might lack the right
+    /// to read other keys.
     pub(crate) async fn await_newer_node(
         &self,
         node: usize,

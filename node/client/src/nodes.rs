@@ -1,5 +1,5 @@
-//! The nodes that a client uses. A node keeps its position in the list for ever, so that a command can refer to it by
-//! its position while the list changes.
+//! The nodes that a client uses. A node's position in the list never changes, so a running command can refer to a node
+//! by position even while nodes are added or removed.
 
 use std::sync::{Arc, PoisonError, RwLock, atomic::Ordering::Relaxed};
 
@@ -21,14 +21,16 @@ use crate::{
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
-    /// Lets one call at a time revoke the lost connections, on behalf of all calls that wait for this node.
+    /// Ensures that only one call at a time revokes the lost connections through this node. The other calls wait, and
+    /// then find the connections already revoked.
     pub(crate) revocation_turn: Semaphore,
     pub(crate) spare: IdleConnections,
     /// The result and time of the last check whether the node has the newest records. The lock is held during a check.
     pub(crate) has_newest: Mutex<Option<(Result<(), Reason>, Instant)>>,
     strong_reads: Link,
     local_reads: Link,
-    /// Whether the client uses the node. A node that is used again keeps its connections and its position.
+    /// Whether the client currently uses the node. An unused node stays in the list, so it keeps its connections and
+    /// its position if the client uses it again.
     pub(crate) is_used: watch::Sender<bool>,
 }
 
@@ -76,7 +78,7 @@ impl Nodes {
         }
     }
 
-    /// Returns the node at this position, which may no longer be used.
+    /// Returns the node at this position, even if the client no longer uses that node.
     pub(crate) fn get(&self, at: usize) -> Arc<Node> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)[at])
     }
@@ -94,8 +96,8 @@ impl Nodes {
         nodes.iter().filter(|node| node.is_used()).count()
     }
 
-    /// Returns a wrapping count of the records that strong reads have received. Two different values show that strong
-    /// reads are making progress.
+    /// Returns a wrapping count of the records that strong reads have received. If the count changes between two calls,
+    /// strong reads are making progress.
     pub(crate) fn strong_read_progress(&self) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let counts = nodes.iter().map(|node| node.strong_reads.records.load(Relaxed));

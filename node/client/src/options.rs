@@ -17,9 +17,8 @@ pub struct ClientOptions {
     /// Maximum wait after a failure. The wait doubles with each failure in a row until it reaches this time. Each wait
     /// is shortened at random, by up to one half.
     pub backoff_max: Duration,
-    /// If a subscription receives nothing for this long, the client sends a `PING`. If again nothing arrives for this
-    /// long, the client connects to another node. After this time, the client also begins to ask the node whether it has
-    /// the newest records.
+    /// If a subscription receives nothing for this long, the client sends a `PING`, and starts checking whether the
+    /// node has the newest records. If nothing arrives for the same time again, the client connects to another node.
     pub keepalive: Duration,
 }
 

@@ -3,11 +3,11 @@
 //! Each batch is sent on one connection, because a node stores the messages of a connection in order. After a failure,
 //! all messages without a result are sent again in the same order.
 //!
-//! The first message to a node is sent alone, to test whether the node knows the leader. Otherwise, the node could
-//! reject the first messages of a batch and store the others.
+//! The first message to a node is sent alone, to test whether the node knows the leader. A node that learns of the
+//! leader in the middle of a batch would reject the first messages and store the rest, which breaks the order.
 //!
-//! If the leader changes during a batch, the last messages may still be stored before the first ones. To rule this out,
-//! publish one message at a time.
+//! If the leader changes during a batch, the last messages can still be stored before the first messages. To rule this
+//! out, publish one message at a time.
 
 use std::time::Duration;
 
@@ -39,8 +39,9 @@ pub struct Message {
 }
 
 impl Message {
-    /// Encodes the message. A message without headers is sent with `PUB`, because the old `HISTORY` format escapes
-    /// texts that were sent with `PUBLISH`. `PUB` trims the text, so it is not used if white space must be kept.
+    /// Encodes the message. A message without headers is sent with `PUB`, because the old `HISTORY` format would show a
+    /// text from `PUBLISH` with escapes. But `PUB` trims the text, so `PUBLISH` is used if the text has white space at
+    /// either end that must be kept.
     fn encode(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
         if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
@@ -64,8 +65,8 @@ impl Message {
 pub struct OrderedPublisher {
     client: Client,
     topic: String,
-    /// The node that stored the last message. Only this node gets several messages at once. `None` at the start and
-    /// after a failure.
+    /// The node that stored the last message, and so is known to reach the leader. The publisher sends several messages
+    /// at once only to this node. `None` at the start and after a failure.
     proven: Option<usize>,
     keeps_white_space: bool,
 }
@@ -120,8 +121,8 @@ impl OrderedPublisher {
         self.publish_commands(commands, timeout).await
     }
 
-    /// Like [`Self::publish`], for messages with any body, keys and the other options of a [`Publish`]. Their deadlines are
-    /// ignored. A message for another topic is rejected.
+    /// Like [`Self::publish`], but takes [`Publish`] messages, which can have any body, a key and other options. Their
+    /// deadlines are ignored. A message for another topic is rejected.
     pub async fn send(&mut self, messages: &[Publish], timeout: Duration) -> Vec<PublishResult> {
         let encode = |message: &Publish| {
             if message.job.is_some() {
@@ -172,8 +173,8 @@ impl OrderedPublisher {
             .collect()
     }
 
-    /// Publishes the messages in `pending` and moves their results to `results`. At the timeout, unfinished messages
-    /// stay in `pending`, and the returned text is the reason.
+    /// Publishes the messages in `pending` and moves their results to `results`. After a timeout, the unfinished
+    /// messages stay in `pending`, and the returned text says why they were not published.
     async fn publish_pending(
         &mut self,
         pending: &mut Vec<PendingMessage>,
@@ -263,8 +264,8 @@ impl Inner {
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
                         // An earlier attempt got no definite answer, so report these errors as unknown. That attempt
-                        // may have stored the message before the id expired or the user lost a right. It may also
-                        // arrive late, and be stored because the topic has the expected offset by then.
+                        // might have stored the message before the id expired or the user lost a right. It could also
+                        // arrive late, and succeed because the topic has reached the expected offset by then.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

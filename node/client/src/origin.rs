@@ -1,13 +1,14 @@
-//! Detects that a reader's position is no longer valid: the cluster was replaced, or the topic began at offset 1 again.
+//! Detects that a reader's position is no longer valid: the cluster was replaced, or the topic's offsets began at 1
+//! again.
 //!
-//! A reader remembers its cluster, and a log entry at which its topic existed. The topic has begun again if a node
-//! reports that the topic was created after this entry.
+//! A reader remembers its cluster id, and the index of a log entry when its topic existed. If a node reports that the
+//! topic was created after that entry, the topic must have been deleted and created again.
 
 use wiber_protocol::line::{OriginLine, RecordLine, SubscribeStart};
 
 use crate::dialer::ClusterId;
 
-/// Why earlier offsets no longer name the same records; see [`crate::Subscription::restart`].
+/// The reason why a reader's earlier offsets no longer refer to the same records; see [`crate::Subscription::restart`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Restart {
@@ -29,9 +30,10 @@ pub enum Restart {
 pub(crate) struct Origin {
     is_pattern: bool,
     cluster: Option<ClusterId>,
-    /// The log entry at which the topic's offsets began.
+    /// The index of the log entry that created the topic, so that its offsets began at 1.
     created_index: Option<u64>,
-    /// The newest log entry at which the topic is known to have had these offsets.
+    /// The newest log index at which the reader knows that this topic existed. A topic created after this index is a
+    /// different topic with the same name.
     seen_index: Option<u64>,
     /// The newest cluster time that the reader has seen, in microseconds since the Unix epoch.
     seen_us: Option<i64>,
@@ -55,11 +57,11 @@ impl Origin {
         (self.created_index, self.seen_index) = (None, None);
     }
 
-    /// Compares a node's cluster id and its answer to `ORIGIN` with the remembered values, and remembers the new
-    /// values. Older nodes do not report one or both.
+    /// Compares a node's cluster id and its answer to `ORIGIN` with the stored values, and then stores the new values.
+    /// `cluster` or `line` is `None` if the node is too old to report it.
     ///
     /// Returns `None` if the reader's position is still valid. Otherwise returns the kind of restart, and the position
-    /// from which on all records are new to the reader.
+    /// where the reader should continue. All records from that position on are new to the reader.
     pub(crate) fn detect_restart(
         &mut self,
         cluster: Option<&ClusterId>,
@@ -90,7 +92,8 @@ impl Origin {
         restart
     }
 
-    /// Returns whether the topic of `line` is newer than the known one, or was deleted and forgotten.
+    /// Returns whether `line` shows that the reader's topic was deleted: the node has a newer topic with this name, or
+    /// no longer has the topic at all.
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
@@ -101,7 +104,7 @@ impl Origin {
         })
     }
 
-    /// Returns whether the node of `line` lags so far that it still has an earlier topic of this name.
+    /// Returns whether `line` comes from a lagging node that still has an earlier, deleted topic with the same name.
     pub(crate) fn is_outdated(&self, cluster: Option<&ClusterId>, line: OriginLine) -> bool {
         cluster == self.cluster.as_ref()
             && line.created_index.is_some()
@@ -165,7 +168,8 @@ mod tests {
         assert_eq!(start("c", 150), Some(SubscribeStart::Beginning));
     }
 
-    /// Regression test: a subscriber began again at offset 1 when it moved to a node that was behind.
+    /// A subscriber that moves to a lagging node must not begin again at offset 1 just because that node lacks the
+    /// topic.
     #[test]
     fn a_node_that_does_not_have_a_topic_of_format_1_yet_proves_no_restart() {
         let line = |created_index, applied_index| OriginLine {

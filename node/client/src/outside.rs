@@ -30,9 +30,9 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// [`crate::ClientOptions::connect_timeout`] passes.
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a>;
 
-    /// Like [`Self::connect`], for a subscription, a member or a pull. An implementation may multiplex these readers
-    /// over one TCP connection, with a channel for each. It must then detect a silent node itself and fail the
-    /// channels, because the client seldom sends a `PING` on a shared connection.
+    /// Like [`Self::connect`], for a subscription, a member or a pull. An implementation can multiplex these readers
+    /// over one TCP connection, with a channel for each reader. The implementation must then detect a silent node
+    /// itself and fail the channels, because the client seldom sends a `PING` on a shared connection.
     fn connect_reader<'a>(&'a self, node: &'a NodeSpec) -> ConnectingReader<'a> {
         Box::pin(async move {
             let (incoming, outgoing) = self.connect(node).await?;
@@ -43,13 +43,13 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// Returns a uniformly distributed random number. The client uses it for the jitter of waits and for unique ids.
     fn random_u64(&self) -> u64;
 
-    /// Returns the name of the user with which the connections log in. Each user has separate topics for the replies to
-    /// requests.
+    /// Returns the user name that the connections log in with. The client needs it because each user has separate
+    /// topics for the replies to requests.
     fn user_name(&self) -> Option<&str> {
         None
     }
 
-    /// Returns the name of a worker that has none of its own: `<host>:<pid>`.
+    /// Returns the default name of a worker: `<host>:<pid>`.
     fn worker_name(&self) -> String {
         format!(
             "{}:{}",

@@ -1,5 +1,5 @@
-//! A dedicated, reused connection for commands that are safe to repeat and would delay other commands on a shared
-//! connection.
+//! A dedicated connection for slow commands, which would delay other commands on a shared connection. The connection is
+//! reused between calls. The commands must be safe to repeat.
 
 use tokio::time::{sleep, timeout};
 use wiber_protocol::line::Reply;
@@ -17,12 +17,13 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct OwnConnection {
     node: Option<usize>,
-    /// `None` during a command, so that a cancelled call leaves no unread answer behind.
+    /// The idle connection. A running command takes it out. If the call is cancelled, the connection is dropped, so the
+    /// next call cannot read a stale answer.
     wire: Option<Wire>,
 }
 
 impl OwnConnection {
-    /// Returns the cluster that has given the last answer.
+    /// Returns the id of the cluster that answered the last command.
     pub(crate) fn cluster(&self) -> Option<&ClusterId> {
         self.wire.as_ref()?.cluster.as_ref()
     }
@@ -61,7 +62,7 @@ impl OwnConnection {
     }
 }
 
-/// Sends `line` on `wire`, or else on a new connection to `node`.
+/// Sends `line` on `wire`. If `wire` is `None`, opens a new connection to `node`.
 pub(crate) async fn ask_node<T>(
     inner: &Inner,
     node: usize,

@@ -26,7 +26,7 @@ pub enum UserError {
     /// The name is invalid, a right is missing, or an operator must act first.
     #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_removed "))]
     Rejected(String),
-    /// No node has confirmed the change, which may have been made.
+    /// No node confirmed the change. It might still have taken effect.
     #[error("no node has confirmed the change, so try again: {0}")]
     Unconfirmed(String),
 }
@@ -60,11 +60,11 @@ impl Batchable for RemovalQuery {
 }
 
 impl Client {
-    /// Makes all gateways close the sockets of an application's user, and refuse the user's tokens that were issued
-    /// until now. Returns the time of the removal in Unix milliseconds.
+    /// Removes an application's user. All gateways close the user's sockets, and refuse the tokens issued to the user
+    /// so far. Returns the time of the removal in Unix milliseconds.
     ///
-    /// A token's `iat` (issue time) has only whole seconds. So the call waits until the next second has begun, and a
-    /// token that is signed after the call returns is valid.
+    /// A token's `iat` (issue time) has only whole seconds. So the call waits until the next second has begun. This
+    /// ensures that a token signed after the call returns is valid.
     pub async fn remove_user(&self, user: &str) -> Result<i64, UserError> {
         let line = PeopleCommand::Remove(user.to_owned())
             .line()
@@ -93,7 +93,7 @@ impl Client {
         Ok(at_ms)
     }
 
-    /// Returns the last removal of a user, with a strong read that concurrent calls share.
+    /// Returns the last removal of a user. Uses a strong read. Concurrent calls are combined into one request.
     pub async fn removal_of(&self, user: &str) -> Result<Removal, ReadError> {
         self.inner
             .removals
@@ -101,11 +101,12 @@ impl Client {
             .await
     }
 
-    /// Deletes all conversations of a person, with the messages and read markers of both sides, and returns their number. If a
-    /// conversation is protected, the others are deleted, and the error names it.
+    /// Deletes all conversations of a person, including the messages and read markers of both sides. Returns the number
+    /// of deleted conversations. If a conversation is protected against deletion, the call deletes all other
+    /// conversations, and then fails with an error that names the protected conversation.
     pub async fn erase_conversations(&self, person: &str) -> Result<u64, UserError> {
-        // Check the caller's rights first: this call fails unless the caller may read everything. The listing below
-        // would silently leave out what the caller may not read.
+        // Call `removal_of` only to check the caller's rights: it fails unless the caller has the right to read
+        // everything. Without that right, the listing below would silently omit conversations.
         self.removal_of(person).await?;
         let (mut query, mut erased, mut protected) = (ConversationQuery::new(person), 0, None);
         // Make two passes, because a new message moves its conversation to the top of the list, where the first pass
@@ -153,7 +154,7 @@ pub struct NewsFeed {
     client: Client,
     connection: OwnConnection,
     position: Option<NewsPosition>,
-    /// The cluster in which `position` is valid.
+    /// The id of the cluster that `position` refers to.
     cluster: Option<ClusterId>,
 }
 

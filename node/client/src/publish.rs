@@ -1,7 +1,7 @@
 //! Publishes single messages, with retries.
 //!
-//! If an earlier attempt already stored the message, the retry succeeds and stores nothing. This also holds with
-//! [`Publish::expect`], because a node checks the message's id before the expected offset.
+//! If an earlier attempt already stored the message, the retry succeeds and stores nothing. The retry also succeeds
+//! with [`Publish::expect`], because a node checks for a duplicate id before it checks the expected offset.
 
 mod job;
 mod options;
@@ -27,7 +27,7 @@ use crate::{
     refusal::{Refusal, explain_answer},
 };
 
-/// The start of the answer to a job that was accepted.
+/// The prefix of the node's answer when it accepts a job.
 pub(crate) const ENQUEUED_PREFIX: &str = "OK enqueued ";
 
 /// The default deadline of a [`Publish`].
@@ -193,8 +193,8 @@ fn frame_line_and_body(
 pub struct Published {
     /// The message's id.
     pub id: String,
-    /// The record's offset. After [`Client::publish`], it is `None` for a duplicate, and may be `None` if a follower
-    /// answered. It is `None` for a delayed message.
+    /// The record's offset. `None` for a delayed message. In a result of [`Client::publish`], it is also `None` for a
+    /// duplicate, and can be `None` if a follower answered.
     pub offset: Option<u64>,
     /// The record's Lamport time; `None` for a duplicate, and for a [`NewJob`] from log format 5 on.
     pub logical_time: Option<u64>,
@@ -272,16 +272,16 @@ pub enum PublishError {
         /// The maximum number of topics.
         max: u64,
     },
-    /// The message is invalid, for example because of its topic or a header, or access was denied, or there is a
-    /// [`Self::refusal`]. Nothing was published.
+    /// The message is invalid (for example its topic or a header), access was denied, or the cluster refused it for a
+    /// reason that [`Self::refusal`] returns. Nothing was published.
     #[error("{0}")]
     Rejected(String),
-    /// The message may have been stored, or may still be stored later. It is safe to publish it again with the same id.
-    /// The text lists each node's error, first those of the nodes that may have stored the message.
+    /// The message might have been stored, or might still be stored later. It is safe to publish it again with the same
+    /// id. The text lists each node's error. The nodes that might have stored the message come first.
     #[error("it is not known whether the message was published: {0}")]
     Unknown(String),
-    /// The deadline passed, and the message was certainly not stored. The text lists each node's error, first those of
-    /// the nodes that answered.
+    /// The deadline passed, and the message was certainly not stored. The text lists each node's error. The nodes that
+    /// answered come first.
     #[error("no node could take the message: {0}")]
     Unavailable(String),
 }
@@ -299,8 +299,9 @@ impl From<GaveUp> for PublishError {
 }
 
 impl Client {
-    /// Publishes a message. Returns when the message is committed, or at the latest at its deadline. The result has the
-    /// offset, even if a follower answered. It also has the Lamport time, except for a duplicate.
+    /// Publishes a message. Returns when the message is committed, or at the latest at its deadline. The result
+    /// contains the offset, even if a follower answered. It also contains the Lamport time, unless the message is a
+    /// duplicate.
     ///
     /// # Errors
     /// See [`PublishError`]. After [`PublishError::Unknown`], the message can be sent again with the same id.
@@ -369,8 +370,8 @@ impl Inner {
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
-            // Report the outcome as unknown, because an earlier attempt may still arrive. That attempt is stored if the
-            // topic has reached the expected offset by then.
+            // The topic has not reached the expected offset yet, and an earlier attempt could still arrive. If the
+            // topic reaches that offset first, the earlier attempt succeeds. So report the outcome as unknown.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {
@@ -379,8 +380,8 @@ impl Inner {
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
-            // An earlier attempt got no definite answer, so report the outcome as unknown. That attempt may have stored
-            // the message before the id expired or the user lost a right. It may also arrive late, and be stored
+            // An earlier attempt got no definite answer, so report the outcome as unknown. That attempt might have
+            // stored the message before the id expired or the user lost a right. It could also arrive late, and succeed
             // because the cause of this refusal is gone by then.
             Outcome::Done(Err(
                 PublishError::IdExpired { .. }
@@ -445,13 +446,14 @@ fn parse_size_limit(text: &str) -> Option<u64> {
 }
 
 impl PublishError {
-    /// Returns whether the job's queue does not exist. This refusal is certain even after an unanswered attempt, because
-    /// deleting a queue also deletes its jobs.
+    /// Returns whether the job was refused because its queue does not exist. In that case the job is certainly not
+    /// stored. Even if an unanswered earlier attempt stored it, deleting the queue has deleted the job too.
     pub(crate) fn lacks_queue(&self) -> bool {
         self.refusal() == Some(Refusal::NoQueue)
     }
 
-    /// Returns the cause of [`Self::Rejected`], unless the message was invalid or access was denied.
+    /// Returns why the cluster refused a valid message with [`Self::Rejected`]. Returns `None` if the message was
+    /// invalid or access was denied, and for all other errors.
     pub fn refusal(&self) -> Option<Refusal> {
         match self {
             Self::Rejected(text) => Refusal::of(text),

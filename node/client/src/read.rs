@@ -82,8 +82,9 @@ impl Read {
         self
     }
 
-    /// Makes a read of [`ReadFrom::Last`] return the newest records below this offset, to page backwards. Applies to a
-    /// single page. Gaps between the offsets do not reduce the number of records in the page.
+    /// Makes a read of [`ReadFrom::Last`] return the newest records below `offset`. Use it to page backwards. It works
+    /// only for a read of a single page. The limit counts records, not offsets, so gaps between the offsets do not
+    /// shorten the page.
     #[must_use]
     pub fn before(mut self, offset: u64) -> Self {
         self.before = Some(offset);
@@ -146,8 +147,9 @@ pub struct ReadPage {
 }
 
 impl ReadPage {
-    /// Returns the offset at which the topic's newest `count` records start. If the topic has fewer records, this is
-    /// the offset of its oldest record. Gaps count as records; [`crate::ReadAll::first_offset`] skips them.
+    /// Returns the offset where the topic's newest `count` records start. If the topic has fewer records, returns the
+    /// offset of its oldest record. This counts offsets, so fewer than `count` records follow if the topic has gaps.
+    /// [`crate::ReadAll::first_offset`] counts actual records.
     pub fn first_of_last(&self, count: u64) -> u64 {
         let first = (self.high_watermark + 1).saturating_sub(count);
         first.max(self.log_start_offset).max(1)
@@ -157,8 +159,8 @@ impl ReadPage {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The request is invalid, for example because of the topic's name, or access was denied. Also ends a
-    /// [`crate::ReadAll`] after a [`crate::Restart`].
+    /// The request is invalid, for example because of the topic's name, or access was denied. A [`crate::ReadAll`] also
+    /// fails with this error after a [`crate::Restart`].
     #[error("{0}")]
     Rejected(String),
     /// Retention has deleted the requested offset. The offsets `start..=end` can be read.
@@ -204,9 +206,11 @@ impl Client {
         }
     }
 
-    /// Returns the log index at which the topic's offsets began at 1, or `None` for an unknown topic. A saved offset is
-    /// no longer valid if this index is above the [`RecordLine::log_index`] of its record. Returns 0 if the node is too
-    /// old to report the index.
+    /// Returns the index of the log entry that created the topic, so that its offsets began at 1. Returns `None` for an
+    /// unknown topic, and 0 if the node is too old to report the index.
+    ///
+    /// Use it to check a saved offset. If this index is above the [`RecordLine::log_index`] of the saved record, the
+    /// topic was created again, and the offset is no longer valid.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -13,26 +13,28 @@ use crate::{Client, DetailedPage, Read, ReadError, ReadFrom, origin::Origin};
 pub struct ReadAll {
     client: Client,
     read: Read,
-    /// The last offset to read: the topic's newest offset when the read began, or 0 after a page without records.
-    /// For a table, it is the newest offset at the latest page. `None` before the first page.
+    /// The last offset to read. Normally this is the topic's newest offset when the read began. For a table, it is
+    /// raised to the topic's newest offset after each page. It becomes 0 after a page without records, and is `None`
+    /// before the first page.
     end: Option<u64>,
     /// The topic's oldest and newest offset when the read began.
     kept: Option<RangeInclusive<u64>>,
-    /// The first page, if the search for the start has already read it.
+    /// The first page, if the search for the start offset has already read it. Keeping it saves a second request.
     first_page: Option<DetailedPage>,
     /// Tombstones up to this offset are left out, because their keys were deleted before the read of the table began.
     ended_before: u64,
     page: vec::IntoIter<RecordDetails>,
-    /// The cluster and the topic of the pages so far. `None` before the first page.
+    /// The cluster and the topic that the earlier pages came from. `None` before the first page.
     origin: Option<Origin>,
 }
 
 impl Client {
-    /// Reads up to [`Read::limit`] records, page by page. Records published after the start of the read are not
-    /// included, unless the topic has gaps or records are deleted during the read.
+    /// Reads up to [`Read::limit`] records, page by page. Normally, records published after the start of the read are
+    /// not included.
     ///
-    /// The deleted records are then missing, and the last page may contain newer records instead. After a
-    /// [`crate::Restart`], the read fails with [`ReadError::Rejected`], because its position has lost its meaning.
+    /// If the topic has gaps, or records are deleted during the read, the last page can contain newer records in place
+    /// of the missing records. After a [`crate::Restart`], the read fails with [`ReadError::Rejected`], because its
+    /// offsets no longer refer to the same records.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ReadError> {
@@ -110,9 +112,9 @@ impl ReadAll {
         }
     }
 
-    /// Returns the offset at which the next page starts. Before the first page of a [`ReadFrom::Last`] read, this is
-    /// the offset of the first of the newest records. Subscribe from that offset to receive these records and all later
-    /// ones.
+    /// Returns the offset where the next page starts. Before the first page of a [`ReadFrom::Last`] read with a limit
+    /// of N, this is where the newest N records start. Subscribe from that offset to receive these records and all
+    /// later records.
     pub async fn first_offset(&mut self) -> Result<u64, ReadError> {
         match (self.end, self.read.from) {
             (Some(_), ReadFrom::Offset(next)) => Ok(next),
@@ -189,7 +191,7 @@ impl ReadAll {
         Ok(first)
     }
 
-    /// Reads one page. Fails if it may be from another cluster or topic than the earlier pages.
+    /// Reads one page. Fails if the cluster or the topic might have been replaced since the earlier pages were read.
     async fn checked_page(&mut self, read: &Read) -> Result<DetailedPage, ReadError> {
         let client = &self.client.inner;
         let mut attempts = client.nodes.count();
@@ -205,8 +207,8 @@ impl ReadAll {
                 Err(_) => attempts -= 1,
             }
         };
-        // Check a copy of the origin, so that an error leaves the saved origin unchanged and each further call fails,
-        // too.
+        // Run the check on a copy of `self.origin`, because `detect_restart` updates it. After a restart, `self.origin`
+        // must stay unchanged, so that every later call fails too.
         let mut origin = self.origin.clone().unwrap_or_default();
         if let Some((restart, _)) = origin.detect_restart(source.cluster.as_ref(), line) {
             return Err(ReadError::Rejected(format!(

@@ -1,5 +1,5 @@
-//! Combines the errors of all nodes into one error text. Unreachable nodes come last, because the answers of live nodes
-//! say more.
+//! Combines the errors of all nodes into one error text. Unreachable nodes are listed last, because the answers of
+//! running nodes are more informative.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -82,12 +82,12 @@ pub(crate) struct Reasons {
 
 #[derive(Clone, Debug)]
 struct NodeErrors {
-    /// The last error after which it is unknown whether the node executed the command.
+    /// The error of the last attempt that might have executed the command at this node.
     open: Option<Reason>,
     last: Reason,
 }
 
-/// The order in which the error text lists the reasons.
+/// The categories of errors, in the order that the error text lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ListingOrder {
     /// The command may have taken effect at this node.
@@ -135,8 +135,9 @@ impl Reasons {
             .any(|noted| noted.rank() < ListingOrder::Unreached)
     }
 
-    /// Returns the denial if all `count` nodes were tried, and each denied the connection or could not be reached. One
-    /// denial is not enough, because a single node may have an expired certificate or an older list of users.
+    /// Returns the text of a denial if all `count` nodes were tried, at least one denied the connection, and the rest
+    /// were unreachable or denied it too. A single node's denial is not enough, because that node might have an expired
+    /// certificate or an outdated list of users.
     pub(crate) fn denial(&self, count: usize) -> Option<String> {
         let mut found = None;
         for noted in self.nodes.values() {
@@ -174,8 +175,8 @@ impl Reasons {
         self.nodes.retain(|_, noted| noted.open.is_some());
     }
 
-    /// Returns one text with all errors. If a node could be reached, connection errors are given without details,
-    /// except for nodes that may have executed the command.
+    /// Joins all errors into one text. If at least one node was reached, the text omits the details of connection
+    /// errors. It keeps these details for any node that might have executed the command.
     pub(crate) fn to_error_text(&self, name: impl Fn(usize) -> String) -> String {
         if self.nodes.is_empty() {
             return "the deadline had already passed".to_owned();

@@ -1,6 +1,6 @@
 //! The causes of [`crate::PublishError::Rejected`] that a program can act on. They are not variants of
-//! [`crate::PublishError`], because programs match that enum exhaustively. The error's text is the node's answer, a colon
-//! and an explanation.
+//! [`crate::PublishError`], because programs match that enum exhaustively, and a new variant would break them. Instead,
+//! the cause is parsed from the error's text, which has the form `<node's answer>: <explanation>`.
 
 use wiber_protocol::line::Reply;
 
@@ -12,7 +12,7 @@ const UNSUPPORTED_TEXT: &str = "ERR unsupported";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The key's value is not the expected one ([`crate::Publish::expect_key`]).
+    /// The key's current value is not at the offset that [`crate::Publish::expect_key`] expected.
     #[error("{}", describe_key_value(*.offset))]
     KeyMismatch {
         /// The offset of the key's value; 0 if the key has no value.
@@ -21,7 +21,7 @@ pub enum Refusal {
     /// The message would exceed a bound of its topic.
     #[error("the message does not fit into the topic; raise its bounds, or purge it if it is full")]
     TopicFull,
-    /// The cluster has the maximum number of records with a key or a time to live.
+    /// The cluster already stores the maximum number of records that have a key or a time to live.
     #[error("the cluster takes no more records with a key or a time to live; purge some or raise the limit")]
     TooManyTracked {
         /// The maximum number of such records.
@@ -33,7 +33,7 @@ pub enum Refusal {
         /// The maximum number of delayed records.
         max: u64,
     },
-    /// A message of a batch was stored earlier, without the other messages.
+    /// One message of the batch is a duplicate: it was stored earlier, but the other messages of the batch were not.
     #[error(
         "this message was stored earlier without the rest of the batch; leave it out or give it a new id"
     )]
@@ -57,7 +57,8 @@ fn describe_key_value(offset: u64) -> String {
 }
 
 impl Refusal {
-    /// Returns the cause in the text of a `Rejected` error of this library, if the text has one.
+    /// Parses the cause from the text of one of this library's `Rejected` errors. Returns `None` if the text names no
+    /// known cause.
     pub fn of(text: &str) -> Option<Self> {
         let line = text.rsplit_once(": ").map_or(text, |(line, _)| line);
         Some(match Reply::parse(line)? {
@@ -74,7 +75,7 @@ impl Refusal {
     }
 }
 
-/// Returns the text of the `Rejected` error for a node's answer.
+/// Builds the text of a `Rejected` error from the node's answer `line`.
 pub(crate) fn explain_answer(line: &str) -> String {
     let line = if is_from_old_node(line) {
         UNSUPPORTED_TEXT

@@ -1,4 +1,5 @@
-//! Exchanges texts with other clients through all nodes at once, without the log.
+//! Exchanges short-lived texts with other clients. Each text is sent through all nodes at once, and is not stored in
+//! the log.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
@@ -17,26 +18,29 @@ use crate::{
     Client, Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, nodes::Node, wire::Wire,
 };
 
-/// Maximum number of waiting texts in each direction, which amounts to 8 MiB. Beyond this limit, a slow node misses the
-/// oldest outgoing texts, and incoming texts wait at the nodes.
+/// Maximum number of queued texts in each direction, which amounts to 8 MiB. If the outgoing queue is full, a slow node
+/// misses the oldest texts. If the incoming queue is full, further texts wait at the nodes.
 const MAX_BACKLOG_TEXTS: usize = 256;
 /// Maximum number of texts that a node has not confirmed. Further texts wait in the backlog.
 const MAX_UNCONFIRMED_TEXTS: usize = 32;
 
-/// Sends texts to other clients over a connection to every node; made by [`Client::relay`]. A text arrives once through
-/// each node that both sides reach. Texts through the same node arrive in order, but any text can be lost. So senders
-/// must number their texts.
+/// Sends texts to other clients over a connection to every node. Returned by [`Client::relay`].
+///
+/// The receiver gets one copy of a text from each node that both sides are connected to. Texts through the same node
+/// arrive in order, but any text can be lost. So senders must number their texts, so that receivers can detect
+/// duplicates and gaps.
 pub struct Relay {
     client: Client,
     outgoing: broadcast::Sender<Bytes>,
     arrivals: mpsc::Sender<String>,
     incoming: mpsc::Receiver<String>,
-    /// The task of each node, by the node's position. A set aborts its task when it is dropped.
+    /// The task for each node, by the node's position. Each task has its own `JoinSet`, because dropping the set aborts
+    /// the task.
     tasks: BTreeMap<usize, JoinSet<()>>,
 }
 
 impl Client {
-    /// Joins the relay on which gateways exchange presence and typing.
+    /// Joins the relay. Gateways use it to exchange presence and typing notifications.
     #[doc(hidden)]
     pub fn relay(&self) -> Relay {
         let (arrivals, incoming) = mpsc::channel(MAX_BACKLOG_TEXTS);
@@ -51,7 +55,7 @@ impl Client {
 }
 
 impl Relay {
-    /// Sends a text, and connects to the nodes that are new since the last call.
+    /// Sends a text through every node. First connects to any node that was added since the last call.
     pub fn send(&mut self, text: String) -> Result<(), LineError> {
         let inner = &self.client.inner;
         let positions = std::iter::successors(Some(inner.preferred_node()), |node| {
@@ -74,7 +78,7 @@ impl Relay {
 
     /// Waits for a text of another client. Cancel safe.
     pub async fn next(&mut self) -> String {
-        // The channel stays open, because this relay has one of its senders.
+        // `recv` never returns `None`, because this relay owns one of the channel's senders.
         self.incoming.recv().await.unwrap_or_default()
     }
 }

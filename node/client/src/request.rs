@@ -1,10 +1,10 @@
 //! Requests and replies, built from ordinary messages with two headers.
 //!
-//! A request has one header with the topic for the reply, and one with an id that the reply repeats.
+//! One header of a request names the topic for the reply. The other header is an id, which the reply repeats.
 //!
 //! A client receives its replies on an inbox topic. All clients share 256 inbox topics, `_inbox.00` to `_inbox.ff`,
-//! because the number of topics in a cluster is limited. Each client recognises its own replies by the id.
-//! The clients of a user share 16 topics instead, `_inbox.<user>.0` to `_inbox.<user>.f`, so that rights can keep other
+//! because the number of topics in a cluster is limited. Each client recognises its own replies by the id. Clients that
+//! log in as a user share 16 topics instead, `_inbox.<user>.0` to `_inbox.<user>.f`. Access rights can then keep other
 //! users from reading the replies.
 
 mod inbox;
@@ -37,7 +37,7 @@ pub enum RequestError {
 /// Why a reply failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
-    /// The record is not a request: the header for the reply's topic or for the id is missing.
+    /// The record is not a request: it lacks the header with the reply topic, or the header with the request's id.
     #[error("a record without reply-to and correlation-id is no request")]
     NoRequest,
     /// The reply was not published, or it is unknown whether it was.

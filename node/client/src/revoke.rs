@@ -1,5 +1,6 @@
-//! Revokes the lost connections before a change is sent. This guarantees that once a call has succeeded, none of its
-//! earlier attempts takes effect, however long a frozen node or the network delays that attempt. Needs log format 5.
+//! Revokes the lost connections before the client sends a change. Once a call has succeeded, none of its earlier
+//! attempts can then take effect, even if a frozen node or the network has delayed an attempt for a long time. Needs
+//! log format 5.
 
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
@@ -29,8 +30,8 @@ impl Inner {
             let mut line = Vec::new();
             ConnectionCommand::Revoke(names.to_vec()).write(&mut line);
             let reply = node.publishes.ask(line.into(), None).await?.reply;
-            // Accept an older node's refusal, too. A cluster with such a node is below log format 5, where nothing can
-            // be revoked.
+            // Also accept `ERR unknown` from an older node. A cluster that contains an older node is below log format
+            // 5, so it cannot revoke connections at all.
             if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) && reply != "ERR unknown" {
                 return Err(Reason::from_error_line(&reply));
             }

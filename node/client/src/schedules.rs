@@ -15,10 +15,10 @@ use crate::{
     link::Answer,
 };
 
-/// The schedules of one queue, or of the whole cluster.
+/// A handle for the schedules of one queue, or of the whole cluster.
 ///
-/// A schedule has two addresses: its name in the cluster, and its name within its queue. Only the handle of a queue can
-/// declare, pause, resume and run a schedule. That handle needs log format 5.
+/// A schedule can be identified in two ways: by its name in the cluster, or by its name within its queue. Only a handle
+/// for a queue can declare, pause, resume and run a schedule. A handle for a queue needs log format 5.
 ///
 /// ```no_run
 /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ScheduleError> {
@@ -101,13 +101,15 @@ impl Client {
 }
 
 impl QueueSchedules {
-    /// Creates or replaces a schedule. On a queue's handle, the schedule's topic must be that queue. The next run moves only
-    /// if the times change. A paused schedule stays paused.
+    /// Creates or replaces a schedule. If this handle is for a queue, the schedule's topic must be that queue.
+    /// Replacing a schedule moves its next run only if the schedule's times have changed. A paused schedule stays
+    /// paused.
     pub async fn set(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
         self.set_with_declarer(false, name, schedule).await
     }
 
-    /// Like [`Self::set`], for a worker. The schedule is [`ScheduleDetails::abandoned`] while no connected worker names it in its
+    /// Like [`Self::set`], but marks the schedule as declared by a worker. The schedule counts as
+    /// [`ScheduleDetails::abandoned`] while no connected worker lists it in its
     /// [`WorkerInfo`](wiber_protocol::job::WorkerInfo).
     pub async fn declare(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
         self.set_with_declarer(true, name, schedule).await
@@ -124,7 +126,7 @@ impl QueueSchedules {
     }
 
     /// Enqueues one extra run, even if the schedule is paused or its previous run has not ended. Calling this again
-    /// after [`ScheduleError::Unknown`] may enqueue a second run; [`Self::run_once`] avoids that.
+    /// after [`ScheduleError::Unknown`] can enqueue a second run. To retry safely, use [`Self::run_once`].
     pub async fn run_now(&self, name: &str) -> Result<Enqueued, ScheduleError> {
         let mut job = self
             .run_once(name, self.client.inner.outside.random_u64())
@@ -135,7 +137,8 @@ impl QueueSchedules {
         Ok(job)
     }
 
-    /// Like [`Self::run_now`], but calls with the same `token` enqueue one job, for as long as the cluster remembers ids.
+    /// Like [`Self::run_now`], but safe to repeat: several calls with the same `token` enqueue only one job. This lasts
+    /// as long as the cluster remembers the job's id.
     pub async fn run_once(&self, name: &str, token: u64) -> Result<Enqueued, ScheduleError> {
         let (name, token) = (name.to_owned(), Some(token));
         let job = |reply, _| match reply {
@@ -221,7 +224,7 @@ impl QueueSchedules {
         })
     }
 
-    /// Returns the command in the form for this handle's scope: one queue, or the whole cluster.
+    /// Wraps `command` for this handle's scope: one queue, or the whole cluster.
     fn scope_command(&self, command: Command) -> Result<ScheduleCommand, ScheduleError> {
         Ok(match (&self.queue, command) {
             (Some(queue), command) => ScheduleCommand::OfQueue(queue.clone(), command),

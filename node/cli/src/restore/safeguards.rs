@@ -35,8 +35,11 @@ impl Deletions {
         }
     }
 
-    /// Fails or warns if the topic `name` was deleted before the restored moment. Checking that the topic exists is not
-    /// enough, because workers declare a deleted queue again.
+    /// Checks the topic `name` at the restored moment. If the topic was deleted before that moment, this fails, or only
+    /// warns if the topic has been used again since. Checking that the topic exists is not enough, because workers
+    /// declare a deleted queue again.
+    ///
+    /// With `replaces`, it also fails if the topic is empty at that moment.
     pub(super) fn check(&self, state: &State, name: &str, replaces: bool) -> anyhow::Result<()> {
         let (topic, has_delayed) = (state.topics.existing(name), state.delayed.count_in(name) > 0);
         if let Some(&(index, time_us)) = self.0.get(name) {
@@ -59,8 +62,8 @@ impl Deletions {
     }
 }
 
-/// Lets the restore replace a leftover dead-letter or result topic, if that topic's newest record is in the backup.
-/// Such topics stay behind when their queue is deleted.
+/// Deleting a queue leaves its dead-letter and result topics in the cluster. Allows the restore to replace each of
+/// these topics if the backup contains the topic's newest record.
 pub(super) async fn compare_leftovers(
     nodes: &[NodeSpec],
     export: &mut Export,

@@ -21,8 +21,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Address, State};
 
-/// A block ends at this size. Blocks of notes and delayed messages end at the smaller size below, because these records
-/// are read out of order.
+/// The size limit of a block. Blocks of notes and delayed messages use `SMALL_BLOCK_BYTES` instead, because these
+/// records are read out of order.
 const BLOCK_BYTES: usize = 64 << 10;
 const SMALL_BLOCK_BYTES: usize = 1 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -31,7 +31,7 @@ const HEAD_BYTES: usize = 16;
 
 pub(super) struct Spool {
     file: BufWriter<File>,
-    /// The position of each block by its first live record.
+    /// For each topic, maps the address of a block's first live record to the block's position in the file.
     index: BTreeMap<Arc<str>, BTreeMap<Address, u64>>,
     /// The position of the block that was read last, and its live records.
     cached: Option<(u64, Vec<Copied>)>,
@@ -95,7 +95,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Ends the writing, and finds the records that are live in `state`.
+    /// Flushes the file, and indexes each block that contains a record that is live in `state`. Call it after the last
+    /// `add`.
     pub(super) fn build_index(&mut self, state: &State) -> anyhow::Result<()> {
         self.file.flush().with_context(write_error_text)?;
         let (mut position, end) = (0, self.file.get_ref().metadata()?.len());

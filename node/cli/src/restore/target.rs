@@ -38,7 +38,7 @@ pub(super) struct Target {
 struct Nodes {
     all: Vec<NodeSpec>,
     own: OwnCluster,
-    /// The node that has taken the last request.
+    /// The node that accepted the last request.
     current: Option<usize>,
 }
 

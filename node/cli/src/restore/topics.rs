@@ -1,6 +1,7 @@
-//! `wiber restore --topic`: brings topics and queues from a backup into a running cluster.
+//! `wiber restore --topic`: restores topics and queues from a backup into a running cluster.
 //!
-//! The command applies the backup's log to a state of its own, as a node would. [`Export`] then makes the records of the restore.
+//! The command replays the backup's log into a local state, as a node would. [`Export`] then builds the records to send
+//! to the cluster.
 
 use std::{fmt::Write as _, sync::Arc};
 
@@ -131,8 +132,8 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Aborts a restore, and tells the user what is left of the topic. Returns true if the restore's last request has taken
-/// effect after all.
+/// Aborts a restore, and warns if the topic is left deleted or half restored. Returns true if the restore turns out to
+/// be complete, because its last request was committed before the abort.
 fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -> bool {
     let name = abort.topic.clone();
     match target.commit(abort) {
@@ -188,8 +189,8 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
     Ok((state, spool, gap, deletions))
 }
 
-/// Returns whether the restore may need `record`. May return true for a record that turns out not to be needed, because
-/// only the end of the backup shows which dead letters and results belong to `topics`.
+/// Returns false if the restore certainly does not need `record`. It errs on the side of true, because only the end of
+/// the backup shows which dead letters and results belong to `topics`.
 fn may_be_needed(record: &Record, topics: &[String]) -> bool {
     let owner = match Command::classify(record) {
         _ if *record.topic != *NOTES_TOPIC => &record.topic,

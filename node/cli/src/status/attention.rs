@@ -139,7 +139,7 @@ fn printable(sentence: &str) -> String {
     sentence.replace(|letter: char| letter.is_control() || letter.is_whitespace(), " ")
 }
 
-/// Returns a line for each of the first deferred groups.
+/// Returns a line for each of the first `SHOWN_ITEMS` deferred groups, plus a hint if there are more.
 pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
     let shown = groups.iter().take(SHOWN_ITEMS).map(|of| {
         let (names, until) = (

@@ -8,7 +8,7 @@ use wiber_protocol::{
 
 use crate::format::escape_json_controls;
 
-/// Returns a node's version with its commit, and the pin of its log format.
+/// Formats a node's version and commit. If the node's log format is pinned, appends the pinned format.
 pub(super) fn version(status: &NodeStatus) -> String {
     let version = match (&status.version, &status.commit) {
         (Some(version), Some(commit)) => format!("{version} ({commit})"),
@@ -24,7 +24,8 @@ pub(super) fn version(status: &NodeStatus) -> String {
     }
 }
 
-/// Says which rules of the time zones are in use, if a schedule depends on them.
+/// Returns the line that shows the version and the source of the time-zone rules, or `None` if no schedule depends on
+/// these rules.
 fn zones(rules: &ZoneRules) -> Option<String> {
     let source = match (rules.source, &rules.machine_version) {
         (ZoneSource::Machine, _) => "of the machine".to_owned(),
@@ -34,7 +35,7 @@ fn zones(rules: &ZoneRules) -> Option<String> {
     (rules.schedules > 0).then(|| format!("time zones: rules {}, {source}", rules.version))
 }
 
-/// Returns the lines, each with its line end. `status` is that of the leader if possible.
+/// Returns the lines about the cluster as a whole, each ending in a newline. Pass the leader's `status` if possible.
 pub(super) fn lines(status: &NodeStatus) -> Option<String> {
     let (configuration, limits, id) = (status.configuration.as_ref()?, status.limits?, status.cluster_id?);
     let policy = Policy {

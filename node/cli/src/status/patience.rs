@@ -7,11 +7,11 @@ use wiber_protocol::{
     status::{NodeStatus, Role},
 };
 
-/// If the user gives no time limit, the wait ends when no node has made progress in catching up for this long.
+/// Without a time limit from the user, `--wait` gives up after this long if no node has reduced its lag.
 const NO_PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 pub(super) struct WaitLimit {
-    /// The time that the user has given.
+    /// The user's time limit for `--wait`, if any.
     limit: Option<Duration>,
     /// The smallest lag seen for each node, in entries. Only a new minimum counts as progress. So the wait ends if a node
     /// copies the log without ever reducing its lag, or if the nodes merely keep up.
@@ -49,7 +49,8 @@ impl WaitLimit {
 mod tests {
     use super::*;
 
-    /// Returns after how many minutes the wait ends, if the leader and another node are at the given entries in each minute.
+    /// Simulates a wait, and returns its length in minutes. `positions(minute)` returns the log indexes of the leader
+    /// and of another node in that minute.
     fn minutes_until_give_up(limit: Option<u64>, positions: impl Fn(u64) -> [u64; 2]) -> Option<u64> {
         let mut patience = WaitLimit::new(limit.map(Duration::from_mins));
         (0..100).find(|minute| {

@@ -2,7 +2,8 @@
 
 use wiber_protocol::status::{Outlook, Verdict};
 
-/// Says whether the leader stores messages, what may still fail, and which voters have trouble.
+/// Returns the verdict as text: whether the cluster stores messages, how many more nodes it can lose, and which voters
+/// have trouble.
 pub(super) fn remarks(verdict: &Verdict) -> Vec<String> {
     let outlook = match verdict.outlook {
         Outlook::Stores => match verdict.may_fail {

@@ -114,8 +114,8 @@ pub(super) async fn follow(
         }
         goes_on &= records.write()?;
         if let Some(restart) = member.restart() {
-            // If the cluster was replaced or the topic began again (a restart), acknowledge nothing. The offsets in
-            // `written` may now refer to other records.
+            // After a restart event (the cluster was replaced, or the topic's offsets began again), acknowledge
+            // nothing. The offsets in `written` might now refer to other records.
             warn(&format!("{restart}; joining the group again"));
         } else if !args.no_ack {
             // Acknowledge the ranges concurrently. Gaps can split the offsets into many ranges, and each range would
@@ -165,8 +165,8 @@ fn ranges(mut offsets: Vec<u64>) -> Vec<RangeInclusive<u64>> {
     ranges
 }
 
-/// Acknowledges the records with these offsets. A failure is only printed as a warning, because the group delivers the
-/// records again.
+/// Acknowledges the records with these offsets. If that fails, only prints a warning, because the group will redeliver
+/// the records.
 async fn acknowledge(member: MemberHandle, offsets: RangeInclusive<u64>) {
     let (first, last) = (*offsets.start(), *offsets.end());
     match member.ack_offsets(offsets, DEFAULT_ACK_DEADLINE).await {

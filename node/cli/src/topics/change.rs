@@ -1,4 +1,4 @@
-//! Sends a change of a topic, and prints its result.
+//! Sends a request that changes a topic, and prints the result.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::{
     topic,
 };
 
-// The arguments of every change. This is no doc comment, because clap would print a doc comment as the command's help.
+// The arguments shared by all commands that change a topic. This is not a doc comment, because clap would print a doc
+// comment as the command's help.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
     /// The topic
@@ -52,8 +53,8 @@ impl Target {
 
     async fn send(&self, op: &TopicAction, json: bool, client: &Client) -> anyhow::Result<()> {
         let name = &self.topic;
-        // Reject a pattern, because a deletion does not expand it. The pattern would count as an unknown topic, whose
-        // deletion succeeds, and the user would think that the matching topics are gone.
+        // Reject a pattern, because a deletion does not expand patterns. The node would treat the pattern as an unknown
+        // topic and report success. The user would then think that the matching topics are gone.
         if *op == TopicAction::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
             bail!(usage_error(format!(
                 "`{name}` is a pattern; delete each topic by its name"

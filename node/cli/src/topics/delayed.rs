@@ -1,4 +1,4 @@
-//! `wiber topics delayed`: lists the messages of a topic that wait for their time.
+//! `wiber topics delayed`: lists a topic's delayed messages that are not due yet.
 
 use wiber_client::DelayedRecord;
 use wiber_protocol::line::MAX_LISTED;

@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-/// The ports and folders of one `wiber up`, until this value is dropped.
+/// The ports and folders that this `wiber up` has claimed. Dropping the value releases them.
 #[derive(Debug, Default)]
 pub(super) struct ClaimedResources {
     ports: Vec<UdpSocket>,

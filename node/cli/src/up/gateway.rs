@@ -1,7 +1,7 @@
 //! Runs the gateway as a child of `wiber up`.
 //!
-//! The gateway shuts down when its stdin closes. So it stops its nodes however `wiber up` ends, even by SIGKILL. It has
-//! its own process group, so that it does not also get the terminal's signals.
+//! The gateway stops its nodes and exits when its stdin closes. Stdin closes whenever `wiber up` ends, even by SIGKILL.
+//! The gateway runs in its own process group, so that the terminal's signals reach only `wiber up`.
 
 use std::{
     env,
@@ -26,12 +26,12 @@ use crate::{
 };
 
 const NAME: &str = "wiber-gateway";
-/// The gateway prints a line with this start when its nodes are ready.
+/// The prefix of the line that the gateway prints when its nodes are ready.
 pub(super) const READY_LINE_PREFIX: &str = "Nodes: ";
 /// Maximum size of the output that is held back until the nodes are ready. More output is printed at once.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
-/// Returns the gateway beside this executable, or else the one in `PATH`.
+/// Returns the path of the gateway's executable. Looks in this program's folder first, then in `PATH`.
 pub(super) fn find() -> anyhow::Result<PathBuf> {
     let beside = env::current_exe().map(|own| own.with_file_name(NAME));
     let path = env::var_os("PATH").unwrap_or_default();
@@ -117,9 +117,9 @@ async fn relay(
     let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
-            // The gateway has ended before its nodes were ready. Print the held-back output, which explains a failed
-            // start or comes from an option such as `--show-tokens`. Skip it if it is the gateway's address, which is
-            // useless now.
+            // The gateway exited before its nodes were ready. Print the held-back output: it explains the failed start,
+            // or is the result of an option such as `--show-tokens`. But if the output starts with the gateway's
+            // address, print nothing, because that address no longer works.
             if !held.starts_with("Wiber: ") {
                 show(&held);
             }
@@ -149,6 +149,6 @@ async fn relay(
 }
 
 fn show(text: &str) {
-    // The cluster goes on if stdout is closed.
+    // Ignore the error, so that the cluster keeps running if stdout is closed.
     let _ = io::stdout().write_all(text.as_bytes());
 }

@@ -27,7 +27,7 @@ use crate::{
 /// In a new configuration, a node's monitoring port is this far above its NATS port.
 const MONITOR_OFFSET: u16 = 4_000;
 
-/// The start of a configuration that this command has written.
+/// The first line of a generated configuration. It marks the file as written by `wiber up`.
 const GENERATED_CONFIG_HEADER: &str =
     "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\n";
 const NATS_CONFIG_LINES: &str =
@@ -123,7 +123,7 @@ impl GeneratedConfig {
     }
 }
 
-/// Replaces the file in one step, so that no other command reads a part of it.
+/// Replaces the file atomically, so that no other command reads a half-written file.
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let write = || {
         let path = path.canonicalize().unwrap_or(path.to_owned());
@@ -170,8 +170,8 @@ fn node_lines(first: u16, first_nats: u16) -> String {
     [0, 1, 2].map(line).concat()
 }
 
-/// Returns the configuration lines for three nodes. Uses the first start port in `firsts` for which all ports of the nodes
-/// are free.
+/// Returns the configuration lines for three nodes. Tries each port in `firsts` as the first node's port, until all
+/// ports that the nodes need are free.
 fn free_nodes(
     firsts: impl IntoIterator<Item = u16>,
     claims: &mut ClaimedResources,
@@ -213,7 +213,8 @@ pub(super) fn temporary_config(claims: &mut ClaimedResources) -> anyhow::Result<
         .into_iter()
         .flat_map(|start| (start..start + 99).step_by(3))
         .collect();
-    // Try the ports in random order, because a client of an earlier test may still connect to that test's addresses.
+    // Try the ports in random order, because a client left over from an earlier test might still be connecting to that
+    // test's ports.
     firsts.shuffle(&mut rand::rng());
     for first in firsts {
         let line = |at: u16| {
@@ -242,7 +243,7 @@ fn nats_ports(node: &NodeEntry) -> impl Iterator<Item = u16> {
         .flatten()
 }
 
-/// Returns a node without some of its NATS ports.
+/// Returns a copy of `node` without the NATS ports that are listed in `ports`.
 fn without_nats_ports(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
     let mut node = node.clone();
     for port in [&mut node.nats, &mut node.nats_monitor, &mut node.nats_websocket] {
@@ -251,7 +252,7 @@ fn without_nats_ports(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
     node
 }
 
-/// Claims the ports of all nodes. Returns those that another `wiber up` has.
+/// Claims the ports of all nodes. Returns the ports that another `wiber up` has already claimed.
 fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
     let of_nodes = file.nodes.iter().flat_map(|node| {
         once(node.port)
@@ -264,10 +265,11 @@ fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
 
 /// Returns a port of `node` that is in use.
 ///
-/// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
+/// Other bind errors are ignored: either the node belongs to another machine, or the node will report the error itself
+/// when it starts.
 fn port_in_use(node: &NodeEntry, is_nats_optional: bool) -> Option<u16> {
-    // Skip a node whose host is not this machine, which shows in a failure to bind that host. With `listen: 0.0.0.0`,
-    // the test below would otherwise open that node's ports on this machine.
+    // If the node's host cannot be bound, the node belongs to another machine, so skip it. With `listen: 0.0.0.0`, the
+    // test below would otherwise open that node's ports on this machine.
     TcpListener::bind((node.host.as_str(), 0)).ok()?;
     Ports::bind(node)
         .and_then(|mut ports| ports.bind_nats(node, None, is_nats_optional))
@@ -280,7 +282,8 @@ fn nats_block(first_nats: u16) -> impl Iterator<Item = u16> {
     (first_nats..first_nats + 3).flat_map(|port| [port, port + MONITOR_OFFSET])
 }
 
-/// Returns 4222, 4232 and so on. Skips the candidates that would collide with the nodes' ports, which start at `first`.
+/// Returns the candidates for the first NATS port: 4222, 4232 and so on. Skips a candidate if it would collide with the
+/// nodes' other ports, which start at `first`.
 fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
     let is_own = move |port: u16| {
         [0, 100, 200, 1_000]
@@ -292,7 +295,8 @@ fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
         .filter(move |nats| !nats_block(*nats).any(is_own))
 }
 
-/// Claims free NATS ports for the nodes from the port `first` on, and returns the first one.
+/// Claims a block of free NATS and monitoring ports, and returns the first NATS port. `first` is the first node's
+/// client port; the block avoids the ports derived from it.
 fn first_nats_port(first: u16, claims: &mut ClaimedResources) -> anyhow::Result<u16> {
     let mut claim = |nats: &u16| {
         let all = |claims: &mut ClaimedResources| nats_block(*nats).all(|port| claim_free(port, claims));
@@ -349,7 +353,7 @@ fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Claims the first free port from 8080. Returns 0 if there is none, which lets the system choose.
+/// Claims the first free port from 8080 to 8099. If all are in use, returns 0, so that the system chooses a port.
 pub(super) fn gateway_port(claims: &mut ClaimedResources) -> u16 {
     (8080..8100).find(|port| claim_free(*port, claims)).unwrap_or(0)
 }

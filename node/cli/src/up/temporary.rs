@@ -1,7 +1,8 @@
-//! `wiber up --temporary`: a private cluster for tests, which leaves nothing behind.
+//! `wiber up --temporary`: a private cluster for tests. Its processes and files are removed when the command ends.
 //!
-//! A killed process cannot clean up. So the command only watches its parent and its signals. A second process, the *keeper*, owns the
-//! cluster, and discards it when the pipe from the command is closed. If the keeper is killed, too, the next command discards the folder.
+//! A killed process cannot clean up, so the work is split between two processes. The command only watches its parent
+//! and its signals. A second process, the *keeper*, runs the cluster, and discards it when the pipe from the command
+//! closes. If the keeper is killed too, the next `wiber up --temporary` discards the folder.
 
 use std::{
     env,
@@ -40,8 +41,8 @@ const POLL: Duration = Duration::from_millis(20);
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
-/// Returns the parent's process id. Under `npx`, also identifies the grandparent, because the parent is then a shell that
-/// outlives `npx`.
+/// Returns the parent's process id and, under `npx`, the grandparent's id as a `PPid:` line. The command ends when
+/// either changes. Under `npx` the parent alone is not enough, because it is a shell that outlives `npx`.
 fn parent_ids() -> (u32, Option<String>) {
     let next = || {
         let status = fs::read_to_string(format!("/proc/{}/status", parent_id())).ok()?;
@@ -52,7 +53,7 @@ fn parent_ids() -> (u32, Option<String>) {
     (parent_id(), is_below_npx.then(next).flatten())
 }
 
-/// Runs the keeper until a signal arrives or the parent ends.
+/// Starts the keeper, and tells it to stop when a signal arrives or this command's parent process exits.
 pub(super) async fn run() -> anyhow::Result<ExitCode> {
     let (parents, mut end) = (
         parent_ids(),
@@ -94,8 +95,8 @@ pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Re
     let start = || {
         let lock = File::open(&folder)?;
         lock.lock()?;
-        // Write the configuration file only after taking the lock. Another command treats an unlocked folder with this
-        // file as abandoned, and discards it.
+        // Write the configuration file only after locking the folder. Another `wiber up --temporary` discards any
+        // unlocked folder that contains this file, because it looks abandoned.
         fs::write(folder.join(CONFIG), text)?;
         let mut command = gateway::command(
             binary,
@@ -125,8 +126,8 @@ pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Re
         }
     });
     let served = served.await.unwrap_or(Ok(()));
-    // Kill the nodes, because an orderly stop would take a second. This misses a node that has not locked its folder
-    // yet, but the gateway stops such a node.
+    // Kill the nodes, because an orderly stop would take a second. `kill_nodes` misses a node that has not locked its
+    // folder yet. The gateway stops that node instead.
     kill_nodes(&folder).await;
     let ended = child.wait().await;
     discard(&folder).await;

@@ -1,5 +1,5 @@
-//! `wiber backup` and `wiber restore` with real nodes: a backup that was made while clients publish must contain every
-//! message that was acknowledged before, and only a whole backup may be restored.
+//! Tests `wiber backup` and `wiber restore` with real nodes. A backup taken while clients publish must contain every
+//! message that was acknowledged before the backup began. An incomplete backup must not be restored.
 
 use std::{
     fs,

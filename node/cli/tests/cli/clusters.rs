@@ -1,4 +1,5 @@
-//! Commands stay in their cluster, and running readers report a restore and a topic that began again.
+//! Tests that commands never switch to a foreign cluster, and that running readers report a restored cluster or a topic
+//! whose offsets began again.
 
 use std::{
     fs,

@@ -31,8 +31,8 @@ fn a_single_node_writes_its_lost_files_again_from_memory() {
     let mut cluster = cluster_with_cut_log(1);
     let folder = cluster.node_folder(0);
     let (flipped, truncated) = (["origin.json"], ["identity.json", "log/committed", "log/deleted"]);
-    // Delete `log/start` instead of flipping a bit in it. The node's disk check rewrites that file anyway, so a flipped
-    // bit would vanish without being counted as a repair.
+    // Delete `log/start` instead of flipping a bit in it. The node's disk check rewrites that file anyway, so it would
+    // overwrite a flipped bit without counting a repair.
     let deleted = ["index/cut", "log/vote", "log/start", "lamport"];
     for name in flipped {
         flip_bit(&folder.join(name));

@@ -25,8 +25,8 @@ fn a_subscription_starts_with_new_records_and_exits_with_0_at_an_interrupt_or_a_
     };
     let (mut running, mut lines) = subscribe(&[]);
     let mut line = String::new();
-    // The command receives only records that are published after it has connected. So publish records until it receives
-    // one.
+    // The command receives only records that are published after it has connected. So keep publishing until the command
+    // prints a record.
     let first = std::thread::scope(|scope| {
         let heard = scope.spawn(|| lines.read_line(&mut line));
         while !heard.is_finished() {
@@ -184,8 +184,8 @@ fn a_member_of_a_group_acknowledges_the_records_that_it_prints() {
     assert_eq!(errors, "wiber: there is no such group\n");
 }
 
-/// Regression: records became dead letters without being printed, because they were delivered to commands that had
-/// already reached `--count`.
+/// A command that has reached `--count` must receive no further records. Each extra delivery uses up an attempt, so a
+/// record could become a dead letter without ever being printed.
 #[test]
 fn a_member_with_a_count_uses_up_no_delivery_attempt_of_other_records() {
     let cluster = Cluster::start(3);

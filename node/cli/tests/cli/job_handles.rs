@@ -201,7 +201,8 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
         worker.enqueue("q", NewJob::new("x").id("j")).await?;
         let work = async {
             // Make sure that the first node has received the wait for `j`. A new client connects to the first node, and
-            // sends its waits in order. So once this later wait has ended, the node has the earlier wait, too.
+            // sends its waits in order. So once the wait for `unknown` has returned, the node has also received the
+            // wait for `j`.
             assert_eq!(waiter.job("q", "unknown").ended().await?, None);
             if is_frozen {
                 cluster.signal(0, Signal::STOP);

@@ -18,7 +18,7 @@ fn object(kind: &str) -> Value {
     all.find(|object| object["kind"] == kind).expect("an object")
 }
 
-/// Fails if `object` has other keys than these.
+/// Fails if `object` has a key that is not listed in `allowed`.
 #[track_caller]
 fn assert_only_keys(object: &Value, allowed: &str) {
     for key in object.as_object().expect("an object").keys() {
@@ -116,7 +116,7 @@ fn the_memory_request_covers_the_manuals_table_for_the_pods_limits() {
     let request =
         set["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["memory"].as_str();
     let request_mib = number(request.unwrap().trim_end_matches("Gi")).unwrap() << 10;
-    // Stay below 90% of the request, at which the alert fires.
+    // The total must stay below 90% of the pod's memory request, because the alert fires at 90%.
     assert!(rows.iter().map(|row| row[2].unwrap()).sum::<u64>() < request_mib * 9 / 10);
     assert!(MANUAL.contains(&format!("The request of {}", request.unwrap())));
 }

@@ -34,8 +34,7 @@ pub(crate) fn kill_leader<T>(cluster: &mut Cluster, work: &[JoinHandle<T>]) {
     cluster.start_node(leader);
 }
 
-/// Limits how many steps a workload may take, so that the workload has begun but cannot have ended when a leader is
-/// killed.
+/// Rations the steps of a workload, so that each leader is killed while the workload is still running.
 #[derive(Clone)]
 pub(crate) struct Throttle(Arc<Semaphore>);
 
@@ -44,12 +43,12 @@ impl Throttle {
         Self(Arc::new(Semaphore::new(0)))
     }
 
-    /// Waits until the work may take its next step.
+    /// Waits for a permit. The workload calls this before each step.
     pub(crate) async fn step(&self) {
         self.0.acquire().await.expect("it is never closed").forget();
     }
 
-    /// Kills the leader `kills` times, spread over work of `steps` steps.
+    /// Kills the leader `kills` times, at even intervals during a workload of `steps` steps.
     pub(crate) fn kill_leaders(&self, cluster: &mut Cluster, kills: usize, steps: usize) {
         let share = (steps - 1) / kills;
         for _ in 0..kills {

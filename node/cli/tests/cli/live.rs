@@ -57,8 +57,8 @@ async fn binary_messages_are_stored_once_during_failovers() {
     assert_eq!(last, records[records.len() - 7..]);
 }
 
-/// Several writers increment the same counter. If another writer was faster, the publish fails, and the writer tries
-/// again with the next number.
+/// Several writers increment the same counter. A writer's publish fails if another writer has already stored that
+/// number. The writer then retries with the next number.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_during_a_failover() {
     const INCREMENTS_EACH: u64 = 40;

@@ -109,7 +109,8 @@ async fn a_record_nacked_too_often_becomes_a_dead_letter_and_groups_can_be_moved
     let mut next = async || with_timeout(member.next_record()).await;
     let second = next().await.expect("a record");
     assert_eq!((second.offset, second.delivery), (2, Some(1)));
-    // Poll for the dead letter, because the group continues while the leader is still writing it.
+    // Poll for the dead letter, because the group delivers the next record before the leader has finished writing the
+    // dead letter.
     let dead = with_timeout(async {
         loop {
             let dead = read_all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;

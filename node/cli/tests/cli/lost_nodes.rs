@@ -117,7 +117,7 @@ fn without_a_majority_the_error_starts_with_the_live_nodes_answer() {
     assert_eq!(publisher.wait().code(), Some(130));
     let local = cluster.run(&["history", "t", "--local"]);
     assert_eq!(local, (Some(0), String::new(), String::new()));
-    // A consumer-group member keeps trying to join, and prints only once for each node why it cannot.
+    // A consumer-group member keeps trying to join, but prints the reason for the failure only once per node.
     for words in [&["sub", "t", "--group", "g"][..], &["reply", "t", "--echo"]] {
         let mut member = Process::spawn(cluster.command(words).stderr(Stdio::piped()));
         let mut remarks = BufReader::new(member.child.stderr.take().expect("piped")).lines();

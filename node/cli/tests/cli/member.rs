@@ -65,8 +65,8 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     cluster.signal(old, Signal::STOP);
     wait_for("another node leads", TIMEOUT, || cluster.leader_among(&others));
     publish(&client, 4..=4).await;
-    // Wait until the new leader has dropped the member. If the frozen node came back within a few election timeouts, it
-    // would keep its members.
+    // Wait until the new leader has dropped the member. If the frozen node resumed within a few election timeouts, the
+    // members connected to it would stay in the group.
     with_timeout(async {
         while !client
             .groups(Some("t"))
@@ -78,7 +78,7 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     })
     .await;
     cluster.signal(old, Signal::CONT);
-    // The new leader may have given record 4 to the member before it removed the member.
+    // The new leader might have delivered record 4 to the member before it removed the member.
     let mut next = event(&mut member).await;
     if matches!(&next, MemberEvent::Record(record) if record.offset == 4) {
         next = event(&mut member).await;

@@ -60,7 +60,7 @@ fn a_removal_is_shown_as_json_and_a_refusal_exits_with_1() {
     assert_eq!(cluster.run(&["members", "remove", "n 1"]).0, Some(2));
 }
 
-/// Regression: the command printed nothing for minutes.
+/// Without a majority, the command must name the nodes that do not answer, instead of waiting silently for minutes.
 #[test]
 fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
     let mut cluster = Cluster::start(3);
@@ -69,8 +69,8 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
     for at in &others {
         cluster.kill(*at);
     }
-    // Wait until the leader notices that the others are gone. Before that, it would begin the removal, and then wait
-    // only for the remaining voter.
+    // Wait until the leader notices that the other nodes are down. If the command ran earlier, the leader would begin
+    // the removal, and then wait only for the remaining voter.
     wait_for("a lost majority", TIMEOUT, || {
         (cluster.run(&["members"]).0 == Some(1)).then_some(())
     });

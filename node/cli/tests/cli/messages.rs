@@ -46,7 +46,8 @@ fn a_message_is_published_once_under_its_id_and_read_back() {
     );
 }
 
-/// Regression test: `HISTORY` added escapes to texts that `wiber pub` had sent.
+/// Backslashes and control characters in a text from `wiber pub` must come back unchanged. In particular, `HISTORY`
+/// must not add escapes.
 #[test]
 fn the_text_of_a_message_is_unchanged_in_every_format_of_a_record() {
     let cluster = Cluster::start(1);

@@ -14,7 +14,7 @@ const ACCOUNTS: i64 = 1_000;
 const OPENING_BALANCE: i64 = 500;
 const ROUNDS: i64 = 6;
 const TRANSFERS_PER_ROUND: i64 = 400;
-/// Each worker takes the jobs of one topic, and finishes them into the next one.
+/// The topics of the chain. Each worker takes the jobs of one topic, and publishes their results to the next topic.
 const CHAIN: [&str; 4] = ["transfers", "debits", "credits", "booked"];
 /// If this environment variable is set, the test program runs as a worker. The value has the worker's position in the
 /// chain, and the nodes' addresses.
@@ -33,8 +33,8 @@ fn keyed(topic: &str, account: i64, number: i64) -> Publish {
     Publish::new(topic, number.to_string()).key(account.to_string())
 }
 
-/// Handles one job of a transfer. The results have no ids, so only the atomic finish (acknowledgement and results in
-/// one commit) keeps them from being stored twice.
+/// Handles one job of a transfer. The results have no ids, so the cluster cannot deduplicate them. They are stored only
+/// once because the acknowledgement and the results share one commit.
 async fn book(client: Client, stage: usize, job: RecordDetails) -> Result<Vec<Publish>, JobError> {
     let number = job.text.parse()?;
     let (payer, receiver, amount) = transfer(number);

@@ -4,7 +4,8 @@ use std::{fs, path::Path, process::Command};
 
 use crate::cluster::{Cluster, Process, code_and_output};
 
-/// Outside the workspace, no other crate turns on features that the library forgot, and `.cargo/config.toml` is missing.
+/// Builds the examples outside the workspace, as a user would. Inside the workspace, other crates and
+/// `.cargo/config.toml` could hide a missing feature or setting of the library.
 #[test]
 fn the_examples_of_the_manual_work_outside_the_workspace() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -13,7 +13,7 @@ use crate::{
     library::{client, with_timeout},
 };
 
-/// Reads pages until `is_enough` accepts their sum.
+/// Reads pages from `feed` and merges them, until `is_enough` returns true for the merged page.
 async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> NewsPage {
     let mut all = NewsPage::default();
     let reading = async {

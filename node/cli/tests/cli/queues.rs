@@ -155,7 +155,8 @@ async fn the_wait_for_a_delayed_job_ends_when_that_is_cancelled_or_dead() {
     cluster.ok("pub --queue q --id off --delay 1h job");
     let awaited = client.result_of("q", "off");
     let cancel = async {
-        // Poll with another wait until it reports the delay. By then, `awaited` has had time to see the delay, too.
+        // Poll with a second wait until that wait reports "is delayed". By then, `awaited` has also had time to see
+        // that the job is delayed.
         while !client
             .result_of("q", "off")
             .wait(Duration::from_secs(1))

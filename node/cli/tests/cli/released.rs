@@ -1,4 +1,4 @@
-//! The commands and flags of the newest release, which scripts rely on.
+//! Tests that the commands and flags of the newest release still exist, because scripts rely on them.
 
 use std::process::Command;
 
@@ -12,8 +12,8 @@ fn every_released_command_has_its_released_flags() {
             .output()
             .unwrap();
         let help = String::from_utf8(output.stdout).unwrap();
-        // Check the usage line, because an unknown action would be read as a name and print the help of its parent
-        // command.
+        // Check the usage line, not just that help was printed. An unknown action is parsed as a name, so `--help`
+        // would still print the help of the parent command.
         assert!(
             help.contains(&format!("Usage: wiber {command}")),
             "{command}: {help}"

@@ -1,4 +1,5 @@
-//! `wiber restore --topic` beside running traffic, and the gap after a backup.
+//! Tests `wiber restore --topic` while clients keep working, and the handling of the time gap between a backup and its
+//! restore.
 
 use std::{
     fs,
@@ -32,7 +33,8 @@ fn worker(cluster: &Cluster, queue: &str, script: &str) -> Process {
     )
 }
 
-/// Creates the queue `mails`, in which each job's id is the name of its state. Returns the worker of the running job.
+/// Creates the queue `mails` with one job per state. Each job's id names its state, such as `done` or `dead`. Returns
+/// the worker process that runs the job `running`.
 fn create_mails_queue(cluster: &Cluster) -> Process {
     cluster.ok("queues set mails --backoff 1h --ack-timeout 1h --lanes 1");
     let worker = worker(
@@ -158,7 +160,7 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
     wait_for("the expiry", TIMEOUT, || {
         (cluster.ok("history tokens -f %s") == "lasting").then_some(())
     });
-    // Wait a little longer, because the restore measures the time since the backup only to within the duration of a
+    // Wait a little longer. The restore's measure of the time since the backup can be off by the duration of one
     // commit.
     thread::sleep(std::time::Duration::from_millis(500));
 
@@ -171,7 +173,8 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
     assert_eq!(restored.ok("history tokens -f %s"), "lasting");
 }
 
-/// Regression: the old timestamps of restored messages made the search by time skip the messages of other topics.
+/// Restored messages keep their old timestamps. These timestamps must not make a search by time skip the messages of
+/// other topics.
 #[test]
 fn a_reader_of_a_pattern_finds_the_messages_before_a_restore_by_their_time() {
     let cluster = Cluster::start(1);

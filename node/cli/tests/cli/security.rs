@@ -23,7 +23,8 @@ const RIGHTS_DOCUMENT: &str = include_str!("../../../../docs/rights.md");
 const DISTRUST_LOOPBACK: &str = ", trust_loopback: false";
 
 impl Cluster {
-    /// Makes certificates and the users of the document. `switches` are further keys of `tls`.
+    /// Creates certificates, and configures TLS and the example users from `docs/rights.md`. `switches` is appended to
+    /// the `tls` setting, for example `, trust_loopback: false`.
     fn enable_tls_and_users(&self, switches: &str) {
         self.stdout_of(&["certs"]);
         let users = RIGHTS_DOCUMENT.lines().filter_map(|line| {

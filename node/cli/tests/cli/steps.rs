@@ -13,7 +13,7 @@ use crate::{
 
 type Checked<T = ()> = Result<T, Box<dyn Error>>;
 
-/// Pulls a job as a worker that knows steps. Returns its group and its receipt.
+/// Pulls a job as a worker that supports steps (`knows_steps`). Returns the job's group and receipt.
 async fn pull(cluster: &Cluster, queue: &str) -> Checked<(Group, String)> {
     let mut worker = WorkerInfo::default();
     (worker.name, worker.knows_steps) = ("w".to_owned(), true);
@@ -41,8 +41,8 @@ fn assert_output_contains(cluster: &Cluster, line: &str, parts: &[&str]) {
     }
 }
 
-/// Sets up the job `a` with a step value, a progress and an early signal. One of its two children is done, and the job
-/// still sleeps for the other.
+/// Sets up the job `a` with a stored step value, a progress report, and a signal that it has not waited for yet. One of
+/// its two children is done. The job sleeps until the second child ends.
 async fn set_up_sleeping_job(cluster: &Cluster) -> Checked {
     cluster.ok("jobs add q x --id a");
     let (orders, receipt) = pull(cluster, "q").await?;
@@ -72,7 +72,7 @@ async fn set_up_sleeping_job(cluster: &Cluster) -> Checked {
     Ok(())
 }
 
-/// Checks what [`set_up_sleeping_job`] has left, and takes the job to its end.
+/// Checks that the job from [`set_up_sleeping_job`] is unchanged, and then runs the job to completion.
 async fn check_and_finish_job(cluster: &Cluster) -> Checked {
     let expected = [
         "state sleeping",

@@ -36,7 +36,8 @@ fn on_terminal(command: &mut Command, look: impl Fn(&str) + Send + 'static) -> S
         String::from_utf8(seen).expect("UTF-8")
     });
     let mut running = Process::spawn(command.env("TERM", "xterm").stdout(open()).stderr(open()));
-    // Closes the terminal in `command`. Otherwise `reader` would wait forever.
+    // Close the terminal handles that `command` still owns. Otherwise `reader` would wait forever for the end of the
+    // output.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     assert_eq!(running.wait().code(), Some(0));
     reader.join().expect("no panic")

@@ -21,7 +21,8 @@ struct User(tempfile::TempDir);
 
 impl User {
     fn new() -> Self {
-        // If the tests run under `nohup`, their children would ignore SIGHUP. A handler in this process prevents that.
+        // Install a SIGHUP handler. Under `nohup`, child processes would otherwise inherit the ignored SIGHUP, and not
+        // react to it.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         let handler = runtime
             .expect("a runtime")
@@ -196,13 +197,13 @@ fn a_folder_whose_ports_another_cluster_has_taken_moves_with_its_data() {
     let (mut other, _) = user.start(&mut user.command("b", &new));
     user.check("b", &["pub", "t", "of b"], 0, "offset 1");
 
-    // Both are refused although they do not see this user's list of clusters.
+    // Both commands must be refused, even with another `HOME`, which hides this user's list of running clusters.
     for words in [&[WIBER, "up"][..], &[WIBER, "up", "--data-root", "more"]] {
         let output = user.command("b", words).env("HOME", user.path("other")).output();
         let (code, _, errors) = code_and_output(&output.unwrap());
         assert!(code == Some(2) && errors.contains("already runs"), "{errors}");
     }
-    // A gateway with the same ports and other data does not take the nodes for its own.
+    // A gateway with the same ports but another data folder must fail instead of adopting the running nodes.
     let gateway = node_binary().with_file_name("wiber-gateway");
     let words = [
         gateway.to_str().unwrap(),

@@ -15,7 +15,7 @@ use crate::{
     library::client,
 };
 
-/// Runs a worker of the queue `q` on a runtime with one thread, until the result is dropped.
+/// Runs a worker of the queue `q` on a single-threaded runtime. Dropping the returned sender stops the worker.
 fn worker(
     cluster: &Cluster,
     handler: impl Fn(&RecordDetails) -> Result<JobResults, JobError> + Send + 'static,
@@ -56,8 +56,7 @@ fn a_blocked_runtime_keeps_its_job_and_never_starts_one_that_went_to_another_wor
     });
     cluster.ok("pub q a");
     assert_eq!(started.recv_timeout(TIMEOUT).unwrap(), "first a Some(1)");
-    // Wait before publishing the next job. For a moment, the worker's confirmation of the first job would also count
-    // for the next job.
+    // Wait before publishing `b`. The worker's confirmation of `a` stays valid for a moment, and would also cover `b`.
     assert!(started.recv_timeout(Duration::from_millis(500)).is_err());
     cluster.ok("pub q b");
     await_count(&cluster, "running", 2);

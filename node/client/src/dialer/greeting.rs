@@ -13,13 +13,13 @@ use wiber_protocol::{
 
 use crate::{ClientOptions, Connecting, Incoming, Outgoing, connection_error::ConnectionError, outside};
 
-/// The connection is given up if the answer has more bytes than this.
+/// The maximum length of an answer. If an answer is longer, the client closes the connection.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// Why no command can be sent to a node.
 #[derive(Debug)]
 pub(crate) enum OpenError {
-    /// The node does not serve clients now. It would answer each command with this line.
+    /// The node does not serve clients now. The string is the error line that it would return for every command.
     Unavailable(String),
     Failed(ConnectionError),
 }
@@ -28,7 +28,7 @@ pub(crate) enum OpenError {
 pub(super) struct GreetedConnection {
     pub(super) incoming: Incoming,
     pub(super) outgoing: Outgoing,
-    /// `None` for a node of the first release.
+    /// The node's answer to `NODES`. `None` for a node of the first release, which lacks that command.
     pub(super) nodes: Option<NodesLine>,
     /// The connection's name, if the node has accepted it.
     pub(super) name: Option<ConnectionName>,
@@ -47,8 +47,8 @@ pub(super) async fn greet(
     greeted.unwrap_or(Err(OpenError::Failed(ConnectionError::NoAnswer(limit))))
 }
 
-/// Sends `NODES` and the connection's name, and reads the answers. A node sends nothing after these answers, so no
-/// later bytes are lost.
+/// Sends `NODES` and the connection's name, and reads the answers. The read buffer is discarded afterwards. That loses
+/// no bytes, because the node sends nothing more until the next command.
 async fn exchange_greeting(
     mut incoming: Incoming,
     mut outgoing: Outgoing,

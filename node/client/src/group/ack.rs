@@ -1,7 +1,7 @@
 //! Changes to a consumer group: acknowledge records, delete the group, move its position.
 //!
-//! Any node accepts these commands. If a node does not answer, only an acknowledgement is sent again. A repeated
-//! deletion or move could undo changes that others made meanwhile.
+//! Any node accepts these commands. If a node does not answer, the client resends an acknowledgement, but never a
+//! deletion or a seek. Repeating those could undo changes that other clients have made meanwhile.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -35,12 +35,12 @@ pub enum AckError {
     /// The request is invalid, for example because of an invalid topic name, or access was denied.
     #[error("{0}")]
     Rejected(String),
-    /// It is unknown whether the group was changed, and the change may still happen later.
+    /// It is unknown whether the group was changed, and the change can still happen later.
     ///
     /// An acknowledgement can safely be sent again. Before you repeat a seek or a deletion, check the group with
     /// [`Client::groups`].
     ///
-    /// The text lists each node's error, and starts with the nodes that may have made the change.
+    /// The text lists each node's error. The nodes that might have made the change come first.
     #[error("it is not known whether the group was changed: {0}")]
     Unknown(String),
     /// The deadline passed, and the group was certainly not changed. The text lists each node's error, and starts with
@@ -72,7 +72,8 @@ impl From<Outdated> for AckError {
 }
 
 impl MemberHandle {
-    /// Acknowledges `offsets` in the cluster that has delivered them. `id` is that of the last record, if it is known.
+    /// Acknowledges `offsets` in the cluster that delivered these records. `id` is the id of the last record, if the
+    /// caller knows it.
     pub(super) async fn ack_delivered(
         &self,
         offsets: RangeInclusive<u64>,
@@ -142,10 +143,11 @@ impl Client {
     /// were already acknowledged. It skips records that retention has deleted. An offset beyond the topic's end moves
     /// the group to the next new record.
     ///
-    /// In a queue, ended jobs come back without their unique names, so they can run beside other jobs of those names.
+    /// In a queue, jobs that had already ended are redelivered without their unique names. So such a job can run at the
+    /// same time as another job with the same unique name.
     ///
-    /// Retries for up to `deadline`, but not if a node may already have moved the position: a second attempt would undo
-    /// the acknowledgements made since then.
+    /// Retries for up to `deadline`, but not if a node might already have moved the position: a second attempt would
+    /// undo the acknowledgements made since then.
     ///
     /// # Errors
     /// See [`AckError`]. [`AckError::Unknown`] is returned as soon as an attempt gets no answer.

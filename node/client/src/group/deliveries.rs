@@ -1,5 +1,5 @@
-//! Keeps a member from acknowledging records of a replaced cluster or topic. Their offsets now name other records, which
-//! would be lost.
+//! Keeps a member from acknowledging records of a replaced cluster or topic. After the replacement, the same offsets
+//! belong to new records. Acknowledging these offsets would make the group skip the new records.
 
 use std::{
     collections::BTreeMap,
@@ -21,10 +21,11 @@ pub(super) struct Deliveries(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// The number of restarts that the program has not been told about yet. While this is above 0, the program is still
-    /// reading records from before a restart, which must not be acknowledged.
+    /// The number of restart events that the program has not received yet. While this is above 0, the program is still
+    /// reading records from before a restart, and these records must not be acknowledged.
     untold: usize,
-    /// The ids of the records that the program has taken since the last restart. `None` before the first restart.
+    /// The id of each record that the program has received since the last restart, by offset. `None` before the first
+    /// restart, when no offset needs checking.
     taken: Option<BTreeMap<u64, String>>,
 }
 
@@ -33,7 +34,8 @@ impl Deliveries {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the cluster of a new connection. `is_restart` means that all earlier records are outdated.
+    /// Stores the cluster id of a new connection. If `is_restart` is true, the records received earlier can no longer
+    /// be acknowledged.
     pub(super) fn on_connected(&self, cluster: Option<ClusterId>, is_restart: bool) {
         let mut state = self.lock();
         state.cluster = cluster.or(state.cluster.take());
@@ -67,8 +69,8 @@ impl Deliveries {
         }
     }
 
-    /// Returns the cluster in which the record at `offset` may be acknowledged. Fails if the record is outdated. `id` is
-    /// the record's id, if the caller knows it.
+    /// Returns the id of the cluster that must receive the acknowledgement for `offset`. Fails if there has been a
+    /// restart and the program has not received this record since. `id` is the record's id, if the caller knows it.
     pub(super) fn cluster_for_ack(
         &self,
         offset: u64,

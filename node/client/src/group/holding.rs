@@ -1,8 +1,8 @@
-//! Makes the node extend the deadlines of a worker's jobs, because a handler may block the threads that would send the
-//! extensions (`docs/work-reference.md`).
+//! Makes the node extend the deadlines of a worker's jobs. The worker cannot reliably extend them itself, because a
+//! handler can block the threads that would send the extensions (`docs/work-reference.md`).
 //!
-//! The node cannot tell a blocking handler from a frozen process. So the worker confirms the jobs that it receives, and the
-//! node gives unconfirmed jobs to another worker.
+//! The node cannot distinguish a blocking handler from a frozen process. So the worker confirms each job on arrival,
+//! and the node redelivers unconfirmed jobs to another worker.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,12 +15,12 @@ use wiber_protocol::line::{GroupName, JobsCommand};
 use super::pause_meter::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
-/// How long the client relies on a confirmation. The node treats jobs as confirmed for 5 ms after a confirmation, and
-/// this value is slightly shorter.
+/// For this long after a confirmation, the client sends no new confirmation. The node treats jobs as confirmed for 5 ms
+/// after a confirmation, and this value is slightly shorter.
 const CONFIRMED_FOR: Duration = Duration::from_millis(4);
 
-/// The state with which a worker asks the node to extend its jobs (`HOLD`). Shared by the worker and the task of its
-/// group member.
+/// The state of a worker's `HOLD`, the request that makes the node extend the deadlines of the worker's jobs. Shared by
+/// the worker and the task of its group member.
 #[derive(Clone)]
 pub(super) struct HoldState {
     group: GroupName,
@@ -55,7 +55,8 @@ impl HoldState {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues `HOLD` and the first confirmation, which follow the join. An older node refuses both, which does no harm.
+    /// Queues `HOLD` and the first confirmation, to be sent after the join. An older node refuses both commands, which
+    /// is harmless.
     pub(super) fn queue_hold(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
@@ -66,7 +67,8 @@ impl HoldState {
         wire.queue_with(|line| JobsCommand::Taken(self.group.clone()).write(line))
     }
 
-    /// Confirms the jobs that have arrived. It must complete before their handlers start.
+    /// Confirms to the node that the jobs received so far have arrived. Await this call before starting the handlers of
+    /// these jobs.
     pub(super) async fn confirm(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         if self.times().confirmed.elapsed() >= CONFIRMED_FOR {
             self.queue_confirmation(wire)?;
@@ -81,7 +83,7 @@ impl HoldState {
         self.times().pulse.beat();
     }
 
-    /// Returns how long a job that arrives now may have waited for the member's task.
+    /// Returns how long a job that arrives now might have sat unread because the member's task was paused.
     pub(super) fn possible_job_delay(&self) -> Duration {
         // Call `beat` on a copy, so that the real meter records no beat. This function runs outside the member's task,
         // so the call does not prove that the task is running.

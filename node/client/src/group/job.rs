@@ -24,10 +24,10 @@ pub(crate) use self::waits::Waits;
 use self::waits::WantedDetails;
 use crate::{Client, DEFAULT_ACK_DEADLINE, Published, ResultError, WorkError};
 
-/// After a wait has timed out, a last request for the job's state may take this long.
+/// The timeout for the final read of the job's state, after a wait has timed out.
 const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Names one job of a queue; made by [`Client::enqueue`] or [`Client::job`].
+/// A handle for one job of a queue, returned by [`Client::enqueue`] or [`Client::job`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -101,7 +101,7 @@ impl JobHandle {
         &self.queue
     }
 
-    /// Returns whether the enqueue has stored nothing, because another job had the id or the unique name.
+    /// Returns true if the enqueue stored nothing, because another job already had the same id or unique name.
     pub fn duplicate(&self) -> bool {
         self.duplicate
     }
@@ -118,7 +118,8 @@ impl JobHandle {
         self
     }
 
-    /// Lets a wait begin before the job or its queue exists. Otherwise it fails with [`ResultError::NoSuchJob`].
+    /// Allows waiting for a job before the job or its queue exists. Without this option, such a wait fails with
+    /// [`ResultError::NoSuchJob`].
     #[must_use]
     pub fn ahead(self) -> Self {
         Self {
@@ -149,9 +150,9 @@ impl JobHandle {
         self.client.read_jobs(request, result).await
     }
 
-    /// Like [`Self::get`], but cheap enough to repeat: the details lack the job's key, options, data, result and
-    /// errors. The field `held_up` also says why a waiting job does not start. If the handle has a serial, the handle's
-    /// id may be empty.
+    /// Like [`Self::get`], but cheap enough for polling: the details omit the job's key, options, data, result and
+    /// errors. In addition, the field `held_up` explains why a waiting job does not start. If the handle has a serial,
+    /// the handle needs no id.
     pub async fn outline(&self) -> Result<Option<JobRecord>, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         self.read(&JobRequest::Outline { queue, job }).await
@@ -165,10 +166,10 @@ impl JobHandle {
         self.steer(Steering::Retry).await
     }
 
-    /// Cancels the job. If the job has already ended, the answer's count is 0. If the cluster does not know the job,
-    /// the answer has no state.
+    /// Cancels the job. If the job has already ended, the returned `count` is 0. If the job is unknown, the returned
+    /// `state` is `None`.
     ///
-    /// Below log format 5, the job must be delayed, or this handle must be the one that enqueuing the job returned.
+    /// Below log format 5, this works only for a delayed job, or on the handle that the enqueue returned.
     pub async fn cancel(&self) -> Result<Steered, WorkError> {
         match self.steer(Steering::Cancel).await {
             Err(refusal) if refusal.needs_upgrade() => {
@@ -217,7 +218,7 @@ impl JobHandle {
         }
     }
 
-    /// Like [`Self::wait`], and returns the value of a done job. It is empty if the handler has returned nothing.
+    /// Like [`Self::wait`], but returns the result of a done job. The result is empty if the handler returned nothing.
     pub async fn result(&self, time: Duration) -> Result<Bytes, ResultError> {
         result_from_record(self.wait(time).await?)
     }

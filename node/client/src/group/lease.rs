@@ -12,22 +12,24 @@ use wiber_protocol::line::RecordDetails;
 use super::pause_meter::Moment;
 use crate::{Group, WorkError};
 
-/// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.
+/// The number of extensions per acknowledgement timeout. With three, the job does not time out even if one extension
+/// is lost.
 const EXTENSIONS_PER_TIMEOUT: u32 = 3;
 
-/// The pause between extensions after the loss of a node. It is short, because the cluster then waits only a few seconds for
-/// an extension.
+/// The pause between extensions after the connection to a node is lost. It is short, because the cluster then waits
+/// only a few seconds for an extension.
 const FAILOVER_EXTENSION_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A worker learns of a cancellation only from the reply to an extension. So work that can be cancelled is extended at least
-/// this often.
+/// The longest pause between extensions for work that can be cancelled. A worker learns of a cancellation only from the
+/// reply to an extension, so this pause determines how soon the worker notices it.
 const CANCELLATION_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// If a delivery is older than this, the worker first asks the cluster whether the job is still its own. The value is
-/// below 2 s, the earliest time at which a node takes back a job that has not reached its worker.
+/// If a delivery is older than this, the worker checks with the cluster that it still owns the job before starting it.
+/// The value is below 2 s, because a node waits at least 2 s before it takes back a job that has not reached its
+/// worker.
 const MAX_UNCHECKED_AGE: Duration = Duration::from_millis(1_500);
 
-/// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
+/// The terms of a record's newest delivery: `(receipt, acknowledgement timeout, longest pause between extensions)`.
 type LeaseTerms = (String, Duration, Duration);
 /// Identifies a record by its offset and its id. The offset alone is not enough, because in a new cluster it can belong
 /// to another record.
@@ -73,7 +75,7 @@ impl Leases {
         }
     }
 
-    /// Passes a redelivery to the record's existing lease. Returns whether the record has a lease.
+    /// If the redelivered `record` already has a lease, updates that lease with the new receipt and returns true.
     pub(super) fn renew(&self, record: &RecordDetails) -> bool {
         let all = self.lock();
         let lease = (!all.is_empty()).then(|| all.get(&(record.offset, record.id.clone())));
@@ -85,10 +87,10 @@ impl Leases {
     }
 }
 
-/// A record that a member is working on; made by [`crate::MemberHandle::lease`].
+/// Extends the deadline of a record while a member works on it. Returned by [`crate::MemberHandle::lease`].
 ///
-/// If the group delivers the record to this member again, for example after a lost connection, the lease takes the new
-/// receipt, and the member reports no second record.
+/// The group can redeliver the record to this member, for example after a lost connection. The lease then switches to
+/// the new receipt, and the member does not report the record a second time.
 #[derive(Debug)]
 pub struct Lease {
     group: Group,
@@ -98,9 +100,9 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Makes sure that the record is still this member's. Call it just before the work begins, with the time that may have
-    /// passed since the delivery. If the record can have gone to another member in that time, this asks the cluster, and
-    /// waits through an outage.
+    /// Checks that this member still owns the record. Call it just before the work begins. `age` is the longest time
+    /// that might have passed since the delivery. If that is long enough for the group to have redelivered the record
+    /// to another member, this method asks the cluster. During an outage, it waits until the cluster answers.
     ///
     /// After an error, such as [`WorkError::ReceiptExpired`] or [`WorkError::Cancelled`], do not begin the work.
     pub async fn confirm(&self, mut age: Duration) -> Result<(), WorkError> {
@@ -123,8 +125,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Runs `work`, and meanwhile extends the record's deadline. From log format 6 on, a cancelled job thus keeps its key and
-    /// its unique name.
+    /// Runs `work`, and meanwhile extends the record's deadline. The extensions continue after the job is cancelled.
+    /// From log format 6 on, the cancelled job therefore keeps its key and its unique name while `work` runs.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
@@ -136,9 +138,9 @@ impl Lease {
         }
     }
 
-    /// Like [`Self::during`], but drops `work` and returns `None` within about 3 s after the job was cancelled. You
-    /// should then still answer the job (any answer will do), because its key stays locked until an answer or the
-    /// deadline.
+    /// Like [`Self::during`], but drops `work` and returns `None` within about 3 s after the job is cancelled. You
+    /// should still answer the job afterwards, for example with an ack or a nack. Until then, or until the deadline,
+    /// the job's key stays locked.
     pub async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -147,7 +149,7 @@ impl Lease {
         }
     }
 
-    /// Like [`Self::during`], but extends for at most `longest`. The work goes on after that.
+    /// Like [`Self::during`], but stops extending the deadline after `longest`. `work` keeps running after that.
     pub async fn during_at_most<T>(&self, longest: Duration, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         match self.during(tokio::time::timeout(longest, &mut work)).await {
@@ -169,7 +171,7 @@ impl Lease {
         self.terms.borrow().0.clone()
     }
 
-    /// Extends the deadline at least every `pause`. Returns when the job is cancelled.
+    /// Extends the deadline repeatedly, with at most `pause` between two extensions. Returns when the job is cancelled.
     async fn extend(&self, pause: Duration) {
         let mut terms = self.terms.subscribe();
         loop {

@@ -32,7 +32,7 @@ use crate::{
 /// The extra state of a group member that belongs to a worker loop.
 #[derive(Default)]
 pub(super) struct WorkerState {
-    /// Cancelled when the worker takes no further records.
+    /// This token is cancelled when the worker stops accepting records.
     pub(super) drain: CancellationToken,
     pub(super) holding: Option<HoldState>,
 }
@@ -70,7 +70,7 @@ pub(super) struct MemberTask {
     pub(super) meter: Option<Arc<dyn Meter>>,
     pub(super) worker: Option<Arc<WorkerInfo>>,
     pub(super) nacks: mpsc::Receiver<Nack>,
-    /// The nacks of the connection that have no answer yet, oldest first.
+    /// The callers of the nacks that the node has not answered yet on this connection, oldest first.
     pub(super) unanswered: VecDeque<Waiter>,
 }
 
@@ -132,8 +132,8 @@ impl MemberTask {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
-            // A member that has joined before gives up at once only if every node denies its login. So forget the
-            // collected denials after any other kind of failure: a node that is down now may accept the login later.
+            // A member that has joined before gives up at once only if every node denies its login. So clear the
+            // collected denials after any other kind of failure. A node that is down now might accept the login later.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.record_disconnect(node, &reason, self.client.nodes.count()) {
@@ -153,7 +153,8 @@ impl MemberTask {
         }
     }
 
-    /// Returns whether the nodes that answer have long denied this client, or have long been in another cluster.
+    /// Returns whether the member should give up: either its login has been denied for `denial::PATIENCE`, or for a
+    /// long time only nodes of another cluster have answered.
     fn is_shut_out(&self, reason: &ConnectionError, denied_since: &mut Option<Instant>) -> bool {
         match reason {
             ConnectionError::Denied(_) => {
@@ -195,8 +196,8 @@ impl MemberTask {
             .map_err(|_| Disconnect::Dropped)
     }
 
-    /// Waits until the program takes `event`, and sends the program's nacks meanwhile. Otherwise, a program that waits
-    /// in `nack` would never take the event.
+    /// Waits until the program accepts `event`, and sends the program's nacks to the node meanwhile. Otherwise the two
+    /// would deadlock: a program that is blocked in `nack` never reads the event.
     async fn emit_and_send_nacks(
         &mut self,
         wire: &mut Wire,
@@ -292,8 +293,8 @@ impl MemberTask {
         let node = client.nodes.get(at);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node, ConnectionPurpose::Changes).await?;
-        // Revoke the lost connections first. A late copy of an earlier join could create the group again, or undo a
-        // change of its timeouts.
+        // Revoke the lost connections first. Otherwise a delayed join from one of these connections could create the
+        // group again, or undo a change of the group's timeouts.
         let revoked = client
             .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
             .await;
@@ -372,8 +373,8 @@ impl MemberTask {
         })
     }
 
-    /// Handles a requested start that retention has deleted: the new group starts at `start`, the oldest remaining
-    /// offset.
+    /// Handles the case that retention has already deleted the requested start offset. Moves the start to `start`, the
+    /// oldest remaining offset, and returns a `Skipped` event for the deleted offsets.
     fn skip_to(&mut self, start: u64) -> Result<MemberEvent, ConnectionError> {
         match self.options.start {
             SubscribeStart::From(from) if from.max(1) < start => {

@@ -1,12 +1,12 @@
-//! Estimates how long a job may have waited before this process read it. After a freeze or a blocked thread, the socket can
-//! contain jobs that the group took back long ago.
+//! Estimates how long a job might have sat in the socket before this process read it. After the process was frozen or
+//! its thread was blocked, the socket can contain jobs that the group took back long ago.
 
 use std::time::{self, Duration, SystemTime};
 
 use tokio::time::{Instant, sleep_until};
 
 const TICK: Duration = Duration::from_millis(500);
-/// A job that arrives within this time after a pause may have been waiting for the whole pause.
+/// If a job is read within this time after a pause, assume that it sat in the socket for the whole pause.
 const CATCH_UP_WINDOW: Duration = Duration::from_millis(1_500);
 
 /// A point in time whose age includes the time that the machine was suspended. Only the wall clock advances during a
@@ -47,7 +47,7 @@ impl Moment {
 #[derive(Clone, Copy)]
 pub(crate) struct PauseMeter {
     last_beat: Moment,
-    /// The length and the end of the longest recent pause.
+    /// The longest recent pause: `(its length, when it ended)`.
     longest: (Duration, Instant),
 }
 

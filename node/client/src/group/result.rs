@@ -1,7 +1,7 @@
-//! The results of jobs, built from ordinary messages (`docs/protocol.md`).
+//! Job results that are stored as ordinary messages (`docs/protocol.md`).
 //!
-//! A job asks for its result with a header. The worker's finish stores the result in `results.<topic>`, under the job's id as
-//! its key and with a time to live.
+//! A header on the job requests a result. When the worker finishes the job, it stores the result as a message in
+//! `results.<topic>`. That message has the job's id as its key, and a time to live.
 
 mod wait;
 
@@ -13,7 +13,7 @@ use wiber_protocol::jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, QUEUE_GROUP, RES
 pub use self::wait::AwaitedResult;
 use crate::{Client, Publish, Published, QueueHandle, RecordDetails, RecordLine, ResultError};
 
-/// The header by which a job asks for its result. Its value is the result's time to live in milliseconds.
+/// The header that requests a result for a job. Its value is the result's time to live in milliseconds.
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
 /// How long a result is kept by default: one hour.
 pub const DEFAULT_RESULT_TTL: Duration = Duration::from_hours(1);
@@ -99,7 +99,8 @@ impl Client {
             .await
     }
 
-    /// Fails if no worker could store the results of the jobs of `topic`, because its name is too long.
+    /// Fails if `results.<topic>` would be too long for a topic name. No worker could then store the results of this
+    /// topic's jobs.
     pub fn check_result_topic(topic: &str) -> Result<(), ResultError> {
         let name = results_topic(topic);
         wiber_protocol::line::check_topic(&name)

@@ -13,13 +13,13 @@ pub enum ResultError {
     /// job.
     #[error("no result came in time: {0}")]
     TimedOut(String),
-    /// The job is a dead letter. Its last error is here, if a worker has reported one.
+    /// The job is a dead letter. Contains the job's last error, if a worker reported an error.
     #[error("the job is dead{}", .0.as_ref().map(|error| format!(": {error}")).unwrap_or_default())]
     Dead(Option<String>),
     /// The job was cancelled or purged, or its dead letter was dropped.
     #[error("the job was cancelled")]
     Cancelled,
-    /// A limit, a time to live or the cluster's retention has deleted the job before its end.
+    /// The job was deleted before it ended, by a limit, a time to live or the cluster's retention.
     #[error("the job was deleted before it was done")]
     Lost,
     /// No result is stored, and the group does not know the job.

@@ -105,8 +105,9 @@ impl Group {
         .await
     }
 
-    /// Moves the group to the first record at or after a cluster time, in microseconds since the Unix epoch, and returns its
-    /// offset. Like [`Client::seek_group`], it is not repeated if a node may already have done it.
+    /// Moves the group to the first record at or after `corrected_us`, and returns that record's offset. `corrected_us`
+    /// is a cluster time in microseconds since the Unix epoch. As with [`Client::seek_group`], the client does not
+    /// resend the request if a node might already have executed it.
     pub async fn seek_since(&self, corrected_us: i64) -> Result<u64, WorkError> {
         self.send_request(
             WorkRequest::SeekSince(corrected_us),
@@ -121,15 +122,15 @@ impl Group {
 
     /// Reports that the job is done.
     ///
-    /// Like a nack and a rejection, the call succeeds only if the answer with this receipt has taken effect. If an
-    /// attempt gets no reply, the client asks the cluster whether that attempt took effect. If the cluster cannot tell,
-    /// the error is [`WorkError::Unknown`].
+    /// The call succeeds only if the acknowledgement with this receipt has taken effect. The same rule applies to a
+    /// nack and a rejection. If a request gets no reply, the client asks the cluster whether that request took effect.
+    /// If the cluster cannot tell, the error is [`WorkError::Unknown`].
     pub async fn ack(&self, receipt: &str) -> Result<(), WorkError> {
         self.end_delivery(receipt, Verdict::Ack, LastAnswer::Acked).await
     }
 
-    /// Asks for another attempt after `delay`, or else after the group's backoff. If this was the last attempt, the record
-    /// becomes a dead letter with the `error`.
+    /// Reports that the attempt has failed. The job is retried after `delay`, or after the group's backoff if `delay`
+    /// is `None`. If this was the last attempt, the record becomes a dead letter with `error` as its text.
     pub async fn nack(
         &self,
         receipt: &str,
@@ -143,8 +144,8 @@ impl Group {
         self.end_delivery(receipt, verdict, LastAnswer::Nacked).await
     }
 
-    /// Asks for the job again after `delay`, without costing an attempt. With [`DeferScope::Group`], no other job of the group
-    /// starts until then. It needs log format 4.
+    /// Postpones the job by `delay`, without using up an attempt. With [`DeferScope::Group`], no other job of the group
+    /// starts during the delay. Needs log format 4.
     pub async fn defer(&self, receipt: &str, delay: Duration, scope: DeferScope) -> Result<(), WorkError> {
         let delay_ms = duration_to_ms(delay);
         self.end_delivery(receipt, Verdict::Defer { delay_ms, scope }, LastAnswer::Deferred)
@@ -178,11 +179,12 @@ impl Group {
         .await
     }
 
-    /// Acknowledges the job and stores its results in one commit, or does neither. The messages have the limits of
-    /// [`Client::send_batch`].
+    /// Acknowledges the job and stores `messages` in one commit, or does neither. The limits of [`Client::send_batch`]
+    /// apply to the messages.
     ///
-    /// After [`WorkError::Unknown`], repeat the call. Within the duplicate window, the repeat returns the original offsets
-    /// if the messages were already stored, and [`WorkError::ReceiptExpired`] if another worker has the job.
+    /// After [`WorkError::Unknown`], repeat the call. If the messages were already stored within the duplicate window,
+    /// the repeated call returns their original offsets. If the job was redelivered to another worker, it fails with
+    /// [`WorkError::ReceiptExpired`].
     pub async fn finish(&self, receipt: &str, messages: &[Publish]) -> Result<Vec<Published>, WorkError> {
         if messages.is_empty() {
             return self.ack(receipt).await.map(|()| Vec::new());
@@ -213,7 +215,7 @@ impl Group {
         }
     }
 
-    /// Sends the command `head`, which acknowledges the job, and its messages.
+    /// Sends a finish: the command line `head`, which acknowledges the job, followed by the messages.
     async fn send_finish(
         &self,
         head: Vec<u8>,
@@ -246,8 +248,8 @@ impl Group {
             _ if answer.parts.is_empty() || self.reports_missing_group(&answer.reply) => {
                 self.judge_refusal(&answer.reply, may_be_stored)
             }
-            // This attempt was refused, but report an unknown outcome. An earlier attempt may still be on its way, and
-            // succeed once the cause of the refusal is gone.
+            // This attempt was refused, but report an unknown outcome. An earlier attempt could still be in flight, and
+            // could succeed once the cause of the refusal is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
             }
@@ -255,8 +257,9 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // Pass `None` for `if_own`, the result to use if a lost attempt took effect. In that case, the repeated finish
-        // itself returns the original offsets, unless they have left the duplicate window.
+        // Pass `None` as `if_own`, because a finish has no fixed result to return. If a lost attempt took effect, the
+        // cluster answers the retry with the original offsets. If these have left the duplicate window, the error is
+        // `Unknown`.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
@@ -295,8 +298,11 @@ impl Group {
             .await
     }
 
-    /// Sends the answer `own` with retries. If the receipt has expired after an attempt without a reply, asks whether that
-    /// attempt took effect. Returns `if_own` if it did.
+    /// Sends a job's answer, with retries. `own` is the kind of this answer, such as `Acked`.
+    ///
+    /// A retry can find the receipt expired after an earlier attempt got no reply. The client then asks the cluster for
+    /// the job's last answer. If that equals `own`, the earlier attempt took effect, and the call returns `if_own`, or
+    /// `Unknown` if `if_own` is `None`.
     async fn send_answer<T>(
         &self,
         command: &Bytes,
@@ -315,10 +321,10 @@ impl Group {
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| unknown_after_lost_attempt(&expired)),
-            // In these cases, the lost attempt certainly had no effect. Either the job has no answer at all, or the
-            // attempt was an acknowledgement or a rejection and the job's last answer is a different one. Those two
-            // answers are final, so they would still be the last answer. Only a nack or a deferral leaves the receipt
-            // valid, and can be overwritten by a later answer.
+            // In these two cases, the lost attempt certainly had no effect. First, the job has no answer at all.
+            // Second, the attempt was an acknowledgement or a rejection, but the job's last answer is different.
+            // Acknowledgements and rejections are final, so no later answer could have replaced them. A nack or a
+            // deferral leaves the receipt valid, so a later answer could have replaced it.
             (LastAnswer::Unanswered, _)
             | (
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
@@ -390,8 +396,9 @@ impl Group {
         Ok(line)
     }
 
-    /// Turns a refusal into an outcome. If `may_be_done` is set, an earlier attempt may have succeeded despite this refusal.
-    /// For an expired receipt, the caller checks whether it did.
+    /// Turns a refusal into an outcome. If `may_be_done` is set, an earlier attempt might have succeeded, so the
+    /// refusal becomes `Unknown`. The exception is an error that ends the receipt: it is returned unchanged, and the
+    /// caller checks whether the earlier attempt succeeded.
     pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::from_refusal_line(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {

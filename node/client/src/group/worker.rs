@@ -65,13 +65,13 @@ pub struct Worker {
     parallel: u32,
     max_run: Duration,
     /// Whether the worker applies its own default retry delays, because the group had no backoff when the worker
-    /// started. They are not applied to a job whose delivery reports that the group has a backoff by now. Nodes of
-    /// earlier releases do not report that.
+    /// started. If a job's delivery reports that the group has a backoff now, the worker skips its own delays for that
+    /// job. Nodes of earlier releases never report this.
     has_own_backoff: bool,
-    /// Cancelled when the worker takes no further jobs.
+    /// This token is cancelled when the worker stops accepting jobs.
     drain: CancellationToken,
-    /// Each job whose handler cannot be stopped subscribes to this channel. A stopping worker abandons these jobs once no
-    /// other job is left.
+    /// Counts the stuck jobs: each job whose handler cannot be stopped subscribes to this channel. A stopping worker
+    /// abandons the stuck jobs once all other jobs have ended.
     stuck: watch::Sender<()>,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
@@ -154,11 +154,12 @@ impl Worker {
         }
     }
 
-    /// Runs `handler` for each job, in a task of its own. `Ok` finishes the job with its results. An error or a panic nacks it.
-    /// Within a few seconds after a job is cancelled, its handler is dropped.
+    /// Runs `handler` for each job, each time in a new task. If the handler returns `Ok`, the worker finishes the job
+    /// with the returned results. After an error or a panic, the worker nacks the job. If a job is cancelled, the
+    /// worker drops its handler within a few seconds.
     ///
-    /// Returns only if the group is deleted or cannot be joined.
-    /// Dropping the future cancels the running jobs, which counts as a crash.
+    /// Returns only if the group is deleted or cannot be joined. Dropping the future aborts the running handlers, which
+    /// counts as a crash.
     pub async fn run<R, F>(self, handler: impl Fn(RecordDetails) -> F) -> Result<(), WorkError>
     where
         R: Into<JobResults> + Send + 'static,
@@ -203,8 +204,8 @@ impl Worker {
             holding: holding.clone(),
         };
         let mut member = client.join_as(topic, name, options, Some(terms))?;
-        // Limit the running jobs with a semaphore, because after a lost connection the new node does not count the jobs
-        // that still run.
+        // Limit the running jobs with a semaphore. The node's limit is not enough: after a lost connection, the new
+        // node does not count the jobs that are still running here.
         let (handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
         let (mut jobs, mut pulse) = (FuturesUnordered::new(), PauseMeter::new());
         loop {

@@ -1,7 +1,8 @@
-//! What a connection knows of the cluster's log format.
+//! Caches the cluster's log format for one connection.
 //!
-//! An older node would read the body of an `ENQUEUE` or a `DONE` as commands. So a connection holds such a request back until
-//! the node has answered `FORMAT`, and refuses it itself if the format is too old.
+//! An older node would misread the body of an `ENQUEUE` or a `DONE` as commands. So the client first sends `FORMAT`,
+//! and delays the request until the answer arrives. If the format is too old, the client refuses the request without
+//! sending it.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use wiber_protocol::{job::JOBS_FORMAT, line::JobReply};
 /// The refusal of a request that needs log format 5.
 pub(crate) const OLDER_FORMAT: &str = "ERR needs_upgrade this request needs log format 5; upgrade all nodes, and then run `wiber switch-format`";
 
-/// How long requests that have a fallback rely on a cached answer that the log format is below 5.
+/// How long the client caches the answer that the log format is below 5. Only requests that have a fallback use the
+/// cached answer.
 const OLDER_FORMAT_CACHE_TIME: Duration = Duration::from_secs(2);
 
 /// How a request depends on log format 5.
@@ -20,8 +22,8 @@ pub(crate) enum FormatRequirement {
     Unused,
     /// The request has a fallback: after a refusal, the caller sends older commands instead.
     Preferred,
-    /// The request has no fallback, so a refusal reaches the user. The connection therefore asks the node again,
-    /// instead of refusing because of a cached older format.
+    /// The request has no fallback, so the user would see a refusal. The client therefore sends `FORMAT` again, instead
+    /// of trusting a cached answer that the format is too old.
     Required,
 }
 
@@ -43,7 +45,8 @@ impl KnownFormat {
         }
     }
 
-    /// Returns whether a request may be sent, or `None` if the node must be asked first.
+    /// Returns whether the cached format allows sending the request. Returns `None` if the client must send `FORMAT`
+    /// first.
     pub(super) fn allows(self, verbs: FormatRequirement) -> Option<bool> {
         match (self, verbs) {
             (Self::HasJobs, _) | (_, FormatRequirement::Unused) => Some(true),

@@ -1,4 +1,4 @@
-//! A job that is not enqueued yet, and its form for a cluster below log format 5.
+//! `NewJob`, a job that is not enqueued yet, and its conversion to a plain message for a cluster below log format 5.
 
 use std::time::{Duration, SystemTime};
 
@@ -46,7 +46,7 @@ impl NewJob {
         self.map_message(|message| message.id(id))
     }
 
-    /// Sets the key, by which a queue can order its jobs and choose their lanes.
+    /// Sets the job's key. A queue can use the key to order its jobs and to assign them to lanes.
     pub fn key(self, key: impl Into<String>) -> Self {
         self.map_message(|message| message.key(key))
     }
@@ -71,7 +71,8 @@ impl NewJob {
         self.map_message(|message| message.deadline(deadline))
     }
 
-    /// Names the kind of the job. Its worker finds the name in the header `job-name`.
+    /// Sets the job's name, which says what kind of job it is, such as `send-invoice`. The worker receives the name in
+    /// the header `job-name`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.options.name = Some(name.into());
         self
@@ -89,20 +90,22 @@ impl NewJob {
         self
     }
 
-    /// Sets a name that the job holds until it has ended. See [`Self::on_duplicate`].
+    /// Sets the job's unique name. Until this job has ended, another job with the same unique name counts as a
+    /// duplicate. See [`Self::on_duplicate`].
     pub fn unique(mut self, name: impl Into<String>) -> Self {
         self.options.unique = Some(name.into());
         self
     }
 
-    /// Sets what happens if another job holds the unique name. By default, that job is kept and this one is not stored.
+    /// Sets what happens if an existing job already has the unique name. By default, the existing job is kept and the
+    /// new job is not stored.
     pub fn on_duplicate(mut self, then: OnDuplicate) -> Self {
         self.options.on_duplicate = then;
         self
     }
 
-    /// Limits how far replacements can postpone a unique job: a replacement is due at most this long after the first of
-    /// the replaced jobs was enqueued.
+    /// Limits how long repeated replacements can postpone a unique job. A replacement is due at most `delay` after the
+    /// original job was enqueued.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.options.max_delay_ms = Some(duration_to_ms(delay));
         self
@@ -142,8 +145,9 @@ impl Publish {
         }
     }
 
-    /// Turns a job into a plain message, for a cluster below log format 5. Adds the headers that a node of format 5
-    /// would add. If the cluster switches to format 5 between two attempts, both attempts then have the same content.
+    /// Turns a job into a plain message, for a cluster below log format 5. Adds the same headers that a node would add
+    /// in format 5. So if the cluster switches to format 5 between two attempts, both attempts still have the same
+    /// content.
     pub(crate) fn make_plain(&mut self) {
         let Some(job) = self.job.take() else { return };
         self.headers

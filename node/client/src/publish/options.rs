@@ -12,37 +12,40 @@ impl Publish {
         self
     }
 
-    /// Makes the message a tombstone: its [key](Self::key) has no value afterwards.
+    /// Makes the message a tombstone, which deletes the value of its [key](Self::key).
     #[must_use]
     pub fn end_key(mut self) -> Self {
         self.options.ends_key = true;
         self
     }
 
-    /// Stores the message only if the value of its [key](Self::key) has this offset (0: only if the key has no value).
-    /// Otherwise the publish fails with [`crate::Refusal::KeyMismatch`].
+    /// Stores the message only if the current value of its [key](Self::key) is the record at `offset`. With 0, stores
+    /// it only if the key has no value. Otherwise the publish fails with [`crate::Refusal::KeyMismatch`].
     #[must_use]
     pub fn expect_key(mut self, offset: u64) -> Self {
         self.options.expect_key = Some(offset);
         self
     }
 
-    /// Deletes the record after this much of the cluster's running time, rounded up to milliseconds.
+    /// Deletes the record after `ttl`, rounded up to milliseconds. Only time during which the cluster is running
+    /// counts.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = Some(duration_to_ms(ttl));
         self
     }
 
-    /// Adds the message to its topic after this much of the cluster's running time. Until then it has no offset, and
-    /// [`crate::Client::cancel`] can delete it. A delayed message cannot have an expectation.
+    /// Adds the message to its topic only after `delay`. Only time during which the cluster is running counts. Until
+    /// then, the message has no offset, and [`crate::Client::cancel`] can delete it. A delay cannot be combined with
+    /// `expect` or `expect_key`.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
         self.options.delay = Some(Delay::ForMs(duration_to_ms(delay)));
         self
     }
 
-    /// Like [`Self::delay`], but until this cluster time. A time in the past means at once.
+    /// Like [`Self::delay`], but delays the message until this cluster time. If the time is in the past, the message is
+    /// added at once.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
         let us = time

@@ -1,4 +1,4 @@
-//! Passes a trace on, in the headers of W3C Trace Context.
+//! Propagates a trace through a message's headers, in the W3C Trace Context format.
 
 use wiber_protocol::line::check_headers;
 

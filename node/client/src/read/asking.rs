@@ -16,7 +16,8 @@ use crate::{
     refusal::explain_answer,
 };
 
-/// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
+/// The outcome of asking one node: `Ok(Ok(_))` if the read is complete, `Ok(Err(reason))` to ask the next node, or
+/// `Err(_)` to fail the read.
 pub(crate) type ReadVerdict<T> = Result<Result<T, Reason>, ReadError>;
 
 /// The node that has answered a read.
@@ -30,8 +31,8 @@ impl Inner {
         Ok(self.read_with_source(read).await?.0)
     }
 
-    /// Asks the node that has answered a read when `topic` was created (`ORIGIN`). Returns `None` if the node is too
-    /// old for this request.
+    /// Sends `ORIGIN` to the node `source`, which answered a read, to learn when `topic` was created. Returns `None` if
+    /// the node is too old for this request.
     pub(crate) async fn origin_at(
         &self,
         source: &AnsweringNode,
@@ -70,8 +71,8 @@ impl Inner {
         // Retries end at this time, because an election is normally over by then.
         let again_until = until.min(Instant::now() + self.options.attempt_timeout);
         let mut backoff = self.backoff();
-        // The errors of the previous round. After a timeout, the caller gets these errors instead of the last round's,
-        // because the timeout may have cut the last round short.
+        // The errors from the previous round of asking all nodes. After a timeout, the caller gets these errors,
+        // because the timeout might have cut the last round short.
         let mut failed = None;
         loop {
             let judge = |mut answer: Answer| {
@@ -159,8 +160,8 @@ impl Inner {
         }
     }
 
-    /// Checks that a node has every committed record, with a strong read that returns no records. `topic` can also be a
-    /// pattern. Returns the reason if the node cannot confirm it.
+    /// Checks that a node has every committed record, by sending it a strong read that returns no records. `topic` can
+    /// also be a pattern. If the node cannot confirm that it is up to date, the error says why.
     pub(crate) async fn check_up_to_date(
         &self,
         node: usize,
@@ -175,7 +176,8 @@ impl Inner {
         };
         let longest = self.options.attempt_timeout;
         let answer = self.ask_node(node, &command, read.consistency, longest).await?;
-        // Treat a rejection of the read itself as success, because it does not show that the node is behind.
+        // If the node rejects the read, for example for lack of a right, return `Ok`. A rejection does not show that
+        // the node is behind.
         judge_page_answer(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
     }
 }

@@ -13,8 +13,8 @@ use crate::{DetailedPage, Inner, Meter, Need, Room};
 const SMALL_PAGE_BYTES: usize = 1 << 20;
 /// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// If no strong read receives a record for this long, the cluster may have no majority. A strong read then releases its
-/// reserved memory, or stops waiting for memory.
+/// If no strong read receives a record for this long, the cluster might have lost its majority. A strong read then
+/// releases its reserved memory, or stops waiting for memory, so that local reads can use it.
 const STRONG_READ_STALL_TIMEOUT: Duration = Duration::from_millis(200);
 const NO_MEMORY_MESSAGE: &str = "other reads and slow clients use up the memory for pages; try again later";
 
@@ -88,7 +88,8 @@ impl Inner {
 }
 
 impl Read {
-    /// Returns whether a higher limit of bytes could add records to `page`.
+    /// Returns whether `page` might have been cut short by the byte limit, so that a higher limit could return more
+    /// records.
     fn may_have_more_than(&self, page: &DetailedPage) -> bool {
         let has_older = self.from == ReadFrom::Last && page.first_offset() > page.log_start_offset.max(1);
         (1..self.limit.min(MAX_READ_RECORDS)).contains(&(page.records.len() as u64))

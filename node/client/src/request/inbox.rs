@@ -1,8 +1,8 @@
 //! The subscription that receives the replies to a client's requests. The first request starts it.
 //!
-//! The subscription switches to a new cluster by itself, but nodes of the first release do not report their cluster id.
-//! With such nodes, the client detects a new cluster after a reconnect, because the inbox topic is shorter than before.
-//! The client then reads the topic from the beginning.
+//! Normally the subscription detects a new cluster by its cluster id. Nodes of the first release do not report that id.
+//! So after a reconnect, the client also checks whether the inbox topic is shorter than before. If it is shorter, the
+//! cluster is new, and the client reads the topic from the beginning.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -121,8 +121,8 @@ impl ReplyDispatcher {
         let mut subscription = self.subscribe(SubscribeStart::New);
         // The latest connection error of each node. Errors are collected only until the first connection succeeds.
         let mut lost = BTreeMap::new();
-        // After a reconnect, the offset at which the subscription continued. `None` again once the client has checked
-        // whether the topic was replaced by a new one.
+        // Set after a reconnect, to the offset where the subscription continued. The client then checks whether the
+        // topic ends before that offset, which would mean that the topic was replaced. Reset to `None` after the check.
         let mut unverified = None;
         loop {
             let event = tokio::select! {
@@ -174,8 +174,8 @@ impl ReplyDispatcher {
             .expect("an inbox's name is a valid topic name")
     }
 
-    /// Returns true if the topic was replaced by a new one: it ends before `next_offset`, which the client had already
-    /// reached. Retries until a read succeeds.
+    /// Returns true if the topic now ends before `next_offset`. The client had already reached that offset, so the
+    /// topic must have been replaced. Retries until a read succeeds.
     async fn ends_before(&self, next_offset: u64) -> bool {
         let last = Read::new(&self.topic, ReadFrom::Last).limit(1);
         let mut backoff = self.client.backoff();

@@ -36,7 +36,7 @@ fn request_identity(request: &RecordLine) -> (u64, String) {
     (request.offset, request.id.clone())
 }
 
-/// Computes an answer, and meanwhile extends the deadline of its request.
+/// Runs the future `answer`, and meanwhile extends the request's deadline if there is a lease.
 async fn run_with_lease<T>(lease: Option<Lease>, answer: impl Future<Output = T>) -> T {
     match lease {
         Some(lease) => lease.during_at_most(DEFAULT_MAX_RUN, answer).await,
@@ -91,8 +91,8 @@ impl Client {
                     computing.remove(&key);
                     continue;
                 }
-                // Limit the concurrent answers here, too. After a reconnect, the node does not count the answers that
-                // are still being computed.
+                // Limit the concurrent answers here, because the node's limit is not enough. After a reconnect, the
+                // node does not count the answers that are still being computed.
                 event = member.next_detailed(), if answers.len() < most => event,
                 () = pulse.await_next_beat() => {
                     pulse.beat();
@@ -159,8 +159,8 @@ impl Client {
         };
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
-            // Do not stop this member if the reply is rejected: the sender of the request chooses the reply's topic,
-            // and may have chosen a bad one.
+            // Do not stop this member if the reply is rejected. The requester chooses the reply's topic, so one request
+            // with a forbidden or full topic could otherwise stop the server.
             Err(ReplyError::Publish(PublishError::Rejected(reason)))
                 if denial::is_of_command(&reason) || Refusal::of(&reason) == Some(Refusal::TopicFull) =>
             {

@@ -7,7 +7,7 @@ use crate::Refusal;
 const NO_QUEUE_SCHEDULES: &str =
     "the schedules of a queue need log format 5: upgrade all nodes, and run `wiber switch-format`";
 
-/// Why a request about schedules failed. Only after [`Self::Unknown`] can it have had an effect.
+/// Why a request about schedules failed. The request had no effect, except possibly after [`Self::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ScheduleError {
@@ -17,7 +17,7 @@ pub enum ScheduleError {
     /// No queue has this name.
     #[error("there is no such queue; declare it first")]
     NoSuchQueue,
-    /// The queue did not take a run that was requested. The text says why.
+    /// The queue refused the job of a requested run. The text says why.
     #[error("{0}")]
     RunRefused(String),
     /// The request is invalid. The text says why.
@@ -55,7 +55,8 @@ impl ScheduleError {
             (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
             (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
             _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
-            // The client validates each command, so only a node that does not know `--queue` answers with the usage text.
+            // This usage text comes from a node that is too old for `--queue`. The command itself cannot be malformed,
+            // because the client validates it before sending.
             _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
             (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
             _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),

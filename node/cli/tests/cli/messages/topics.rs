@@ -14,7 +14,7 @@ impl Cluster {
         );
     }
 
-    /// Saves the messages, and returns the command line that sends them.
+    /// Writes `messages` to a file, and returns the `batch` command line that sends this file.
     fn batch(&self, messages: &Value) -> String {
         std::fs::write(self.path("batch"), messages.to_string()).expect("a file");
         format!("batch {}", self.path("batch").display())

@@ -1,4 +1,4 @@
-//! Text, times and addresses as people type and save them.
+//! Tests that commands accept text, times and addresses in the forms that people actually type or save in files.
 
 use std::process::Command;
 

@@ -9,11 +9,11 @@ use super::{
     wait_for,
 };
 
-/// The beginnings of the requests in the table "Who may do what" that get no audit line. All other requests must get
-/// one.
+/// Prefixes of the requests in the table "Who may do what" that write no audit line. Every other request must write an
+/// audit line.
 ///
-/// `POST /restore` is among them because the table's request is empty. Only a request that begins or aborts a restore
-/// gets a line.
+/// `POST /restore` is listed because the table sends it with an empty body. Only a request that begins or aborts a
+/// restore is audited.
 const UNAUDITED_REQUESTS: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
     PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,NEWS,REMOVED,RELAY,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
@@ -24,8 +24,8 @@ struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// Returns the audit lines since the last call. To find their end, the function deletes a topic and reads up to
-    /// that deletion's line.
+    /// Returns the audit lines written since the last call. To mark their end, this function deletes the topic `mark`,
+    /// and reads up to the audit line of that deletion.
     async fn take(&mut self) -> Vec<String> {
         assert!(is_allowed(self.cluster, "ops", "client", "TOPIC mark --delete").await);
         let is_mark = |line: &String| line.starts_with("delete topic object=mark ");
@@ -42,7 +42,8 @@ impl Lines<'_> {
         lines
     }
 
-    /// Checks that there is one new line with all `parts`, or none if there are no parts.
+    /// Checks that exactly one audit line was added, and that it contains all `parts`. If `parts` is empty, checks that
+    /// no line was added.
     async fn expect(&mut self, what: &str, parts: &[&str]) {
         let lines = self.take().await;
         assert_eq!(lines.len(), usize::from(!parts.is_empty()), "{what}: {lines:?}");

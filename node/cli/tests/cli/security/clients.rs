@@ -319,7 +319,8 @@ fn only_a_loopback_address_is_trusted() {
     );
 }
 
-/// Regression: silent callers on the node's own machine kept the connections of the admin port for ever.
+/// The admin port must close a silent connection even if it comes from the node's own machine. Otherwise silent callers
+/// would occupy the port's connections forever.
 #[test]
 fn a_silent_trusted_caller_times_out_at_the_admin_port_and_may_idle_at_the_client_port() {
     let cluster = Cluster::start_secure(1, "");

@@ -1,4 +1,4 @@
-//! The NATS port has the TLS, the users and the rights of the other ports.
+//! Tests that the NATS port enforces the same TLS, users and rights as the other ports.
 
 use serde_json::{Value, json};
 use tokio::{
@@ -22,7 +22,9 @@ async fn connect_and_read_info(cluster: &Cluster) -> (TcpStream, Value) {
     (stream.into_inner(), info)
 }
 
-/// Starts TLS after the server's `INFO`. The library starts TLS at once, so a relay in between removes the `INFO`.
+/// Opens a TLS connection to the NATS port. A NATS server sends `INFO` in plain text before the handshake, but the
+/// library starts the handshake at once. So this function reads the `INFO` itself, and then relays the library's
+/// connection to the node.
 async fn connect_with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
     let (mut node, _) = connect_and_read_info(cluster).await;
     let relay = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
@@ -38,7 +40,8 @@ async fn connect_with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Un
         .expect("a handshake")
 }
 
-/// Sends `lines`, and returns the answers until the node has handled them or has closed the connection.
+/// Sends `lines` and a `PING`. Returns all answers that arrive before the `PONG`, or before the node closes the
+/// connection.
 async fn answers(mut stream: impl AsyncRead + AsyncWrite + Unpin, lines: &str) -> Vec<String> {
     stream
         .write_all(format!("{lines}\nPING\n").as_bytes())

@@ -12,7 +12,8 @@ use super::{Cluster, TIMEOUT, wait_for};
 struct Session([BufReader<TcpStream>; 2]);
 
 impl Session {
-    /// `file` is the part of the password file's name that begins with the user.
+    /// Logs in on both ports with the password from `certs/user-<file>.password`. `file` is the user's name, optionally
+    /// followed by `.next`.
     fn open(cluster: &Cluster, file: &str) -> Self {
         let (user, password) = (
             file.trim_end_matches(".next"),

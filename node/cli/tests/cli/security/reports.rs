@@ -1,4 +1,4 @@
-//! The reports of the admin port show a part of a message only to a user who may read the message.
+//! Tests that the admin port's reports show parts of a message only to users who have the right to read that message.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -11,7 +11,8 @@ const SECRET: &str = "s3cret";
 const GROUP_REPORT_PATH: &str = "/groups?topic=orders.eu&group=bills";
 const LIFE_REPORT_PATH: &str = "/life?topic=orders.eu&offset=1";
 
-/// Returns the answer to a GET, up to its end or to the first `until`.
+/// Sends a GET as `user`, and returns the response. Stops reading at the end of the response, or once it contains
+/// `until`.
 async fn get(cluster: &Cluster, user: &str, path: &str, until: &str) -> String {
     let login = cluster.credentials(user).to_header();
     let opened = cluster

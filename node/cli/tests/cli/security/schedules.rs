@@ -1,4 +1,4 @@
-//! Tests the rights for a schedule that exists.
+//! Tests which rights a user needs for an existing schedule.
 
 use super::{Cluster, DISTRUST_LOOPBACK, table::is_allowed};
 

@@ -1,4 +1,4 @@
-//! Tests the rights for children in other queues, and for signals.
+//! Tests which rights a user needs to create child jobs in other queues, and to send signals to jobs.
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 

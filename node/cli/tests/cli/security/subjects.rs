@@ -1,4 +1,4 @@
-//! Tests that a user whose rights name subjects of a stream is limited to those subjects on every port.
+//! Tests that a user with rights for only some subjects of a stream is limited to those subjects on every port.
 
 use serde_json::json;
 use tokio::{
@@ -16,12 +16,13 @@ const LIMITED_ERROR_TEXT: &str = "only for the subjects s.a.>";
 const CREATE_STREAM_BODY: &str =
     r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allow_rollup_hdrs":true}"#;
 
-/// Starts a node on which `shop` is limited to the subjects `s.a.>` of the stream `S`, and `billing` has only its topic.
+/// Starts a node with two restricted users. Within the stream `S`, `shop` has rights only for the subjects `s.a.>`.
+/// `billing` has rights for the stream's topic `S`, but for none of its subjects.
 fn start() -> Cluster {
     start_with(r#""S", "s.a.>", "other", "dead.>", "_INBOX.>""#)
 }
 
-/// Like `start`, but `of_shop` gives the patterns for all rights of the user `shop`.
+/// Like `start`, but `shop` gets the patterns in `of_shop` as its publish, subscribe and manage rights.
 fn start_with(of_shop: &str) -> Cluster {
     let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();

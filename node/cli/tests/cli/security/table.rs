@@ -72,7 +72,8 @@ async fn first_line(mut stream: Stream, request: &str) -> String {
     let mut lines = BufReader::new(stream).lines();
     loop {
         let line = lines.next_line().await.expect("a connection").expect("an answer");
-        // Keep reading after `OK batch 1`, because rights are checked for the parts of a batch.
+        // Keep reading after `OK batch 1`. The rights are checked for each message of the batch, so a refusal would
+        // come in a later line.
         if line != "OK batch 1" {
             return line;
         }
@@ -127,7 +128,8 @@ async fn may_request(connector: &Connector, port: u16, request: &str) -> bool {
     }
 }
 
-/// Sends a probe, and then one with the right signature. The first answer shows whether the first probe was ignored.
+/// Returns whether the node answers a time probe from `who`. An ignored probe gets no answer, so a second, correctly
+/// signed probe follows. If the first answer belongs to the second probe, the node ignored the first probe.
 fn may_probe(cluster: &Cluster, who: &str) -> bool {
     let key = cluster.text_of("certs/time.key");
     let own_key = match who {
@@ -161,8 +163,9 @@ fn may_probe(cluster: &Cluster, who: &str) -> bool {
     )
 }
 
-/// Returns whether the node reads any frames from this caller. The test sends an invalid frame. A node that reads
-/// frames closes the connection at once. A node that refuses the caller reads all input and sends nothing.
+/// Returns whether the node accepts frames from this caller. To find out, sends an invalid frame. If the caller is
+/// accepted, the node parses the frame and closes the connection at once. If the caller is refused, the node reads all
+/// input and sends nothing.
 async fn may_send_frames(connector: &Connector, port: u16) -> bool {
     let mut stream = connector.open(HOST, port).await.expect("a connection");
     let mut answer = Vec::new();

@@ -14,7 +14,8 @@ const MAX_BATCH_CONTENT_BYTES: usize = MAX_BATCH_BYTES / 2;
 #[error("{}{error} ({} earlier jobs are stored)", .index.map(|at| format!("job {}: ", at + 1)).unwrap_or_default(), .stored.len())]
 #[non_exhaustive]
 pub struct EnqueueError {
-    /// The first jobs, which are stored. After [`PublishError::Unknown`], up to 1,000 further ones may be stored.
+    /// The jobs that were stored before the error, in their order. After [`PublishError::Unknown`], up to 1,000 of the
+    /// following jobs might be stored as well.
     pub stored: Vec<JobHandle>,
     /// The position of the job that caused the error, from 0. `None` if no single job caused it.
     pub index: Option<usize>,
@@ -23,8 +24,8 @@ pub struct EnqueueError {
 }
 
 impl Client {
-    /// Returns a clone of this client that does or does not create missing queues. By default, an enqueue creates a missing
-    /// queue. If `creates_queues` is false, the enqueue fails with [`crate::Refusal::NoQueue`] instead.
+    /// Returns a clone of this client with the given `creates_queues` setting. If it is true (the default), an enqueue
+    /// creates a missing queue. If it is false, the enqueue fails with [`crate::Refusal::NoQueue`].
     #[must_use]
     pub fn creating_queues(&self, creates_queues: bool) -> Self {
         Self {
@@ -33,8 +34,8 @@ impl Client {
         }
     }
 
-    /// Adds a job to a queue, with the retries and errors of [`Self::send`]. A queue that does not exist is declared with the
-    /// default settings; [`QueueHandle::add`] uses others.
+    /// Adds a job to a queue, with the retries and errors of [`Self::send`]. If the queue does not exist, declares it
+    /// with the default settings. To choose the settings, use [`QueueHandle::add`].
     pub async fn enqueue(&self, queue: &str, job: NewJob) -> Result<JobHandle, PublishError> {
         Ok(self.job_of(queue, &self.send(&job.to(queue)).await?))
     }

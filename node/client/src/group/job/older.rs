@@ -1,4 +1,5 @@
-//! Awaits and cancels a job in a cluster below log format 5, which knows only offsets and delayed messages.
+//! Awaits and cancels a job in a cluster below log format 5. Such a cluster stores a job only as a record at an offset
+//! or as a delayed message.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Reads, retries and cancels the jobs of a queue, also by a filter. All of it needs log format 5.
+//! Reads, retries and cancels the jobs of a queue, either one job or all jobs that match a filter. These requests need
+//! log format 5.
 
 use std::time::Duration;
 
@@ -37,8 +38,8 @@ impl Client {
         self.read_jobs(&request, result).await
     }
 
-    /// [Retries](super::JobHandle::retry) the jobs that the filter selects. After a failure half way, the error is
-    /// [`WorkError::Unknown`], and its text has the count so far.
+    /// [Retries](super::JobHandle::retry) the jobs that the filter selects. If the call fails partway through, it
+    /// returns [`WorkError::Unknown`], and the error's text says how many jobs were retried so far.
     pub async fn retry_matching(&self, queue: &str, filter: &JobFilter) -> Result<Steered, WorkError> {
         self.steer_all(queue, filter.clone(), Steering::Retry).await
     }
@@ -48,7 +49,8 @@ impl Client {
         self.steer_all(queue, filter.clone(), Steering::Cancel).await
     }
 
-    /// Does one step of [`Self::retry_matching`] or [`Self::cancel_matching`]. [`Steered::next`] continues the work.
+    /// Sends a single request of [`Self::retry_matching`] or [`Self::cancel_matching`]. If [`Steered::next`] is set,
+    /// call again from that position to handle the remaining jobs.
     pub async fn steer_step(
         &self,
         queue: &str,
@@ -115,8 +117,8 @@ impl Client {
         }
     }
 
-    /// Sends a request that changes jobs. If the answer is lost, the request is resent only if it cancels a single job.
-    /// In that case, the second answer shows what the first attempt has done.
+    /// Sends a request that changes jobs. If the answer is lost, the request is resent only if it cancels or kills a
+    /// single job. If the resent request then finds the job cancelled, the job counts as cancelled by this call.
     pub(super) async fn change_jobs(
         &self,
         queue: &str,
@@ -155,7 +157,8 @@ impl Client {
     }
 }
 
-/// Adds the advice to switch to log format 5 to `error`, unless that switch would not be enough for the request.
+/// Adds the advice to switch to log format 5 to `error`. Omits the advice if the request needs more than format 5: a
+/// kill, or a filter by `unique`, `lane` or `kind`.
 fn add_upgrade_advice(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,

@@ -77,15 +77,17 @@ impl Group {
 }
 
 impl JobHandle {
-    /// Returns a page of the job's steps with their values, or `None` for an unknown job. With `name`, it has only the steps of
-    /// that name. `from` is 0, or [`StepPage::next`] of the previous page.
+    /// Returns a page of the job's steps with their values, or `None` for an unknown job. If `name` is set, the page
+    /// contains only the steps with that name. `from` is 0 for the first page, or [`StepPage::next`] of the previous
+    /// page.
     pub async fn steps(&self, name: Option<&str>, from: u64) -> Result<Option<StepPage>, WorkError> {
         self.client
             .read_steps(&self.queue, StepsOf::Job(self.job.clone()), name, from)
             .await
     }
 
-    /// Returns a page of the children of a join, or `None` for an unknown job or join.
+    /// Returns a page of the child jobs of a join (a step that waits for child jobs). Returns `None` for an unknown job
+    /// or join.
     pub async fn children(&self, query: &ChildQuery) -> Result<Option<ChildPage>, WorkError> {
         self.client
             .read_children(&self.queue, StepsOf::Job(self.job.clone()), query.clone())

@@ -1,7 +1,7 @@
-//! The connection on which a node notifies the client when jobs end. All waits of a client share this connection.
+//! Runs the connection that tells the client when jobs end. All waits of a client share this connection.
 //!
-//! A node forgets the waits when their connection closes, so a task resends the open waits to the next node. The task also
-//! switches nodes if its node is silent or does not receive the newest entries.
+//! A node forgets the waits when the connection closes, so a background task resends the open waits to the next node.
+//! The task also switches nodes if the current node is silent or no longer receives the newest log entries.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -32,7 +32,7 @@ use crate::{
 /// Maximum number of unanswered commands. At this limit, further waits are sent only after the node has answered some
 /// commands.
 const MAX_UNANSWERED: usize = 1024;
-/// The connection is closed after this time without a wait.
+/// The task closes the connection after no wait has been open for this long.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The result of a wait for a job. `None` means that the cluster does not know the job.
@@ -45,7 +45,8 @@ pub(super) enum WantedDetails {
     State,
 }
 
-/// The waits of a client. This must not be a field of [`Inner`], because the waits' task keeps `Inner` alive.
+/// The open waits of a client, and the task that serves them. This must not be a field of [`Inner`]: the task keeps
+/// `Inner` alive, so neither would ever be dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     shared: Arc<Shared>,
@@ -60,11 +61,11 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct WaitTable {
-    /// The open waits, by tag. The map needs no limit of its own: each wait belongs to a caller, and the node refuses
-    /// waits beyond the node's limit.
+    /// The open waits, by tag. The map needs no size limit: each entry belongs to a caller that is still waiting, and
+    /// the node refuses waits beyond its own limit.
     open: BTreeMap<u64, Wait>,
     last_tag: u64,
-    /// The open waits up to this tag have been sent on the current connection.
+    /// All open waits with a tag up to `sent_tag` have been sent on the current connection.
     sent_tag: u64,
     /// The waits that were sent on the current connection, but whose callers have stopped waiting.
     abandoned: BTreeSet<u64>,
@@ -219,8 +220,8 @@ impl Task {
         }
     }
 
-    /// Serves the waits through one node, until that node fails or no wait is left. Reads `queue` to check whether the
-    /// node is up to date.
+    /// Sends the waits to `node` and handles its notifications, until the node fails or no wait is left. To check that
+    /// the node is up to date, sends it a read of `queue`.
     async fn serve(&mut self, node: usize, queue: &str) -> Result<(), ConnectionError> {
         let client = Arc::clone(&self.client);
         let mut wire = Wire::connect(&client, &client.nodes.get(node), ConnectionPurpose::Reads).await?;

@@ -1,5 +1,6 @@
-//! Waits for the result of a job: reads any result that is already stored under the job's id, and then waits for the job to
-//! end. If no node can push a notification of the end, the wait subscribes to the result's key instead.
+//! Waits for the result of a job. First reads any result that is already stored under the job's id. Then waits for a
+//! node to push a notification that the job has ended. If no node can push that notification, subscribes to the
+//! result's key instead.
 
 mod forecast;
 mod pushed;
@@ -22,7 +23,8 @@ use crate::{
     Client, Detailed, Read, ReadError, ReadFrom, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent,
 };
 
-/// How many of the newest results with the job's id are searched. Each group that has done the job stores one result.
+/// The wait searches at most this many of the newest results under the job's id. There can be several, because each
+/// group that runs the job stores its own result.
 const MAX_SEARCHED_RESULTS: u64 = 64;
 
 /// The result of one job; made by [`Client::result_of`].
@@ -43,8 +45,9 @@ pub struct AwaitedResult {
 }
 
 impl Client {
-    /// Names the result of the job with this id, which must have [asked for it](crate::Publish::ask_result). Any number of
-    /// programs can wait for it, at any time until it expires.
+    /// Returns a handle for awaiting the result of the job with this id. The job must have [asked for a
+    /// result](crate::Publish::ask_result). Any number of programs can wait for the result, at any time until it
+    /// expires.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -78,8 +81,8 @@ impl AwaitedResult {
         Self { offset, ..self }
     }
 
-    /// Sets the group that does the job. The default is the queue's group `workers`, or else the topic's only group. If the
-    /// topic has several groups but not `workers`, the result of any group is accepted.
+    /// Sets the group whose result to wait for. The default is the queue's group `workers`, or else the topic's only
+    /// group. If the topic has several groups and none is `workers`, the wait accepts the result of any group.
     pub fn group(self, group: impl Into<String>) -> Self {
         Self {
             group: OnceLock::from(group.into()),
@@ -148,8 +151,8 @@ impl AwaitedResult {
         loop {
             match results.next_detailed().await {
                 Detailed::Record(result) if self.belongs_to_job(&result).await => return Ok(*result),
-                // The subscription was refused, so read instead. A read works on a node that is too old to subscribe by
-                // key. If an access right is missing, the read reports that.
+                // The subscription was refused, so read the result instead. A read also works on a node that is too old
+                // to subscribe by key. If the cause is a missing access right, the read fails with that error.
                 Detailed::Other(SubscriptionEvent::Disconnected { .. }) if results.denial().is_some() => {
                     if let (Some(result), _) = self.read().await? {
                         return Ok(result);
@@ -160,7 +163,8 @@ impl AwaitedResult {
         }
     }
 
-    /// Returns the result if it is stored, and the offset of the next result of any job. Waits for a majority of the nodes.
+    /// Returns `(this job's result if it is stored, next offset of the results topic)`. Retries until a majority of the
+    /// nodes is available.
     pub(crate) async fn read(&self) -> Result<(Option<RecordDetails>, u64), ResultError> {
         let read = Read::new(results_topic(&self.topic), ReadFrom::Last)
             .key(&self.id)
@@ -183,8 +187,8 @@ impl AwaitedResult {
         Ok((None, next_offset))
     }
 
-    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record may hold the
-    /// result or the reason why there is none. The headers with the job's offset and group are compared only if
+    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record contains either
+    /// the result or the reason why there is none. The headers with the job's offset and group are compared only if
     /// present, because a worker need not set them.
     async fn belongs_to_job(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);

@@ -12,8 +12,8 @@ pub enum WorkError {
     /// The receipt is no longer valid. The text says why.
     #[error("the receipt has expired: {0}")]
     ReceiptExpired(String),
-    /// The job was cancelled, so the answer does not change its outcome. The answer has still freed the job's key, unless it
-    /// was an extension.
+    /// The job was cancelled, so the worker's answer does not change the job's outcome. The answer has still released
+    /// the job's key. An extension of the deadline does not release the key.
     #[error("the job was cancelled")]
     Cancelled,
     /// The group does not exist, or was deleted.
@@ -22,7 +22,8 @@ pub enum WorkError {
     /// The cluster has the maximum number of groups.
     #[error("there are {0} groups and consumers already: delete some")]
     TooManyGroups(u64),
-    /// A new queue needs a topic, and the cluster has its maximum number of them.
+    /// The queue cannot be created, because it needs a new topic and the cluster already has the maximum number of
+    /// topics.
     #[error("too_many_topics: there are {0} already; delete some or raise the limit")]
     TooManyTopics(u64),
     /// The cluster has refused the request for this reason, which the text explains.
@@ -47,17 +48,17 @@ impl WorkError {
         matches!(self, Self::Refused(WorkRefusal::NeedsUpgrade, _))
     }
 
-    /// If the request was refused because it needs log format 5, returns an error that says how to switch the format. An
-    /// older node's refusal lacks that advice.
+    /// If the request was refused because it needs log format 5, replaces the error by one that explains how to switch
+    /// the format. An older node's refusal does not include this advice.
     pub(crate) fn with_format_switch_advice(self) -> Self {
         Self::from_refusal_line(OLDER_FORMAT)
             .filter(|_| self.needs_upgrade())
             .unwrap_or(self)
     }
 
-    /// Returns the error for a refused finish, after the client has failed to remove the cause (for example, to declare
-    /// a missing queue). An outage becomes `Unavailable` rather than `Message`, because an error in the job's messages
-    /// can cost the job an attempt, and an outage must not.
+    /// Converts the error of a refused finish, after the client has tried and failed to fix the cause, for example by
+    /// declaring a missing queue. An outage becomes `Unavailable` rather than `Message`. A `Message` error can use up
+    /// one of the job's attempts, and an outage must not use up an attempt.
     pub(super) fn from_failed_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),
@@ -70,7 +71,7 @@ impl WorkError {
         matches!(self, Self::ReceiptExpired(_) | Self::Cancelled)
     }
 
-    /// Returns the error for a definite refusal.
+    /// Parses a definite refusal into an error. Returns `None` for any other line.
     pub(crate) fn from_refusal_line(line: &str) -> Option<Self> {
         // Treat these errors as a sign of an older node. The client validates each command before sending, so a current
         // node would understand the command.

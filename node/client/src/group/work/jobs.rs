@@ -24,8 +24,9 @@ use crate::{
 impl Group {
     /// Counts the jobs by state, and lists one page of them, with a strong read.
     ///
-    /// If no group has this handle's name, the NATS consumer of that name is used. The name `<consumer> (NATS)` also selects
-    /// a NATS consumer. The same applies to [`Self::run`] and [`Self::cancel`].
+    /// If no group has this handle's name, the request applies to the NATS consumer with that name. To select a NATS
+    /// consumer explicitly, name the handle `<consumer> (NATS)`. [`Self::run`] and [`Self::cancel`] resolve the name in
+    /// the same way.
     pub async fn jobs(&self, query: JobQuery) -> Result<JobList, WorkError> {
         let result = |reply| match reply {
             WorkReply::Jobs(list) => Some(list),
@@ -96,12 +97,13 @@ impl Group {
             .await?
     }
 
-    /// Cancels jobs for this group, and returns their number. A dead job is dropped. If jobs are selected by key, a
-    /// dead job is dropped only if it parks (blocks) that key. The worker of a running job gets
+    /// Cancels jobs for this group, and returns their number. Cancelling a dead job drops its dead letter. If jobs are
+    /// selected by key, a dead job is dropped only if it parks (blocks) that key. The worker of a running job gets
     /// [`WorkError::Cancelled`] for its next answer or extension.
     ///
-    /// If an attempt gets no reply, the client repeats it. The number of jobs that the first attempt cancelled is then
-    /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
+    /// If an attempt gets no reply, the client resends the request. The jobs are then all cancelled, but the client
+    /// cannot tell how many the first attempt cancelled. So the call returns [`WorkError::Unknown`], and the error's
+    /// text says that the request is complete.
     pub async fn cancel(&self, jobs: JobsToCancel) -> Result<u64, WorkError> {
         let named = match &jobs {
             JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),
@@ -123,9 +125,9 @@ impl Group {
             .await?
     }
 
-    /// Dismisses the warnings in `harms` from the list of problems that need attention, and restores all other warnings.
-    /// Warnings about lost and dead jobs stay dismissed until there are new such jobs. Other warnings stay dismissed for 24
-    /// hours.
+    /// Hides the warnings in `harms` from the list of problems that need attention. Any dismissed warning that is not
+    /// in `harms` is shown again. A warning about lost or dead jobs stays hidden until another job is lost or dies.
+    /// Other warnings stay hidden for 24 hours.
     pub async fn dismiss(&self, harms: &[Harm]) -> Result<(), WorkError> {
         let harms = Harm::ALL
             .into_iter()
@@ -149,7 +151,7 @@ impl Group {
             .await
     }
 
-    /// Gives one lane a weight, limits or a pause of its own. The group must have lanes.
+    /// Overrides the weight, the limits or the paused state of one lane. The group must have lanes.
     pub async fn set_lane(&self, lane: &str, changes: LaneChanges) -> Result<LaneConfig, WorkError> {
         let (group, lane) = (self.full_name(), lane.to_owned());
         let command = encode_command(&JobsCommand::Lane { group, lane, changes })?;

@@ -14,7 +14,7 @@ use wiber_protocol::{
 use super::{Group, WorkError, duration_to_ms, parts::BatchParts};
 use crate::{Publish, Published, link::FormatRequirement};
 
-/// The result of a job, for [`Group::done`]. The default says that the handler has returned nothing.
+/// The result of a job, for [`Group::done`]. The default value stands for a handler that returned nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct JobValue {
@@ -24,7 +24,8 @@ pub struct JobValue {
 }
 
 impl JobValue {
-    /// Creates a result of any bytes. If it is too large for the cluster, the job is done without it.
+    /// Creates a result from arbitrary bytes. If the result is too large for the cluster, the job still counts as done,
+    /// but the result is not stored.
     pub fn new(body: impl Into<Bytes>) -> Self {
         let body: Bytes = body.into();
         if body.len() > LARGEST_BODY_BYTES {
@@ -91,8 +92,8 @@ impl JobFailure {
         self
     }
 
-    /// Names the join (a step that waits for child jobs) whose children have caused the error. From log format 6 on, a
-    /// retry of the job then reruns each of those children that has no result.
+    /// Sets the name of the join (a step that waits for child jobs) whose children caused the error. From log format 6
+    /// on, retrying the job then also reruns that join's children that have no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
@@ -112,11 +113,11 @@ impl JobFailure {
 }
 
 impl Group {
-    /// Like [`Self::finish`], and stores the job's result.
+    /// Like [`Self::finish`], but also stores the job's result.
     ///
-    /// Pass the message from [`Publish::result_of`] as `older`. It is the fallback for log formats below 5 and for groups
-    /// that are not queues: the value is then stored as that message. If the fallback is needed and `older` is missing, the
-    /// call is refused, and the receipt stays current.
+    /// Below log format 5, or in a group that is not a queue, the result cannot be stored with the job. It is then
+    /// stored as the message `older`, which you get from [`Publish::result_of`]. If that message is needed and `older`
+    /// is `None`, the call is refused, and the receipt stays valid.
     pub async fn done(
         &self,
         receipt: &str,

@@ -39,7 +39,8 @@ impl<'a> BatchParts<'a> {
             .unwrap_or(FormatRequirement::Unused)
     }
 
-    /// Removes the cause of a refusal, so that the parts can be sent again. Returns the refusal if that is impossible.
+    /// Tries to fix the cause of a refusal, so that the batch can be resent: declares a missing queue, or converts the
+    /// jobs to plain messages for an older log format. Returns any other refusal as the error.
     pub(super) async fn fix_refusal_cause(&mut self, refused: BatchError) -> Result<(), BatchError> {
         match refused.error.refusal() {
             Some(Refusal::NoQueue)
@@ -90,7 +91,7 @@ impl<'a> BatchParts<'a> {
             .map(drop)
     }
 
-    /// Returns the handle with which to declare the missing queue `name`. Fails if this client may not create queues.
+    /// Returns a handle for declaring the missing queue `name`. Fails if this client's `creates_queues` is false.
     fn handle_for_missing_queue(&self, name: &str) -> Result<QueueHandle, PublishError> {
         if !self.client.creates_queues {
             return Err(PublishError::Rejected(explain_answer(&format!(
@@ -123,8 +124,8 @@ impl<'a> BatchParts<'a> {
                 || refused.index.is_some_and(is_repeat))
     }
 
-    /// Sends the parts in order, and keeps splitting a refused batch in half, until each batch has either only
-    /// duplicates or no duplicates.
+    /// Sends a batch that was refused because it mixes duplicates and new parts. Splits it in half, and sends the
+    /// halves in order. A half that is refused for the same reason is split again.
     async fn send_halves(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
         let (mut stored, mut ends) = (Vec::new(), vec![ids.len(), ids.len() / 2]);
         while let Some(end) = ends.pop() {
@@ -178,8 +179,8 @@ impl Client {
             }
         };
         for ((published, part), id) in stored.iter_mut().zip(messages).zip(&ids) {
-            // Do not report a duplicate if this call has generated the id, because the duplicate can then only come
-            // from an earlier attempt of the same call.
+            // If this call generated the id, a duplicate can only come from an earlier attempt of the same call. So
+            // report the job as new.
             if part.job.is_some() && part.id.is_none() && published.id == *id {
                 published.duplicate = false;
             }

@@ -53,8 +53,9 @@ impl Client {
         }
     }
 
-    /// Creates a queue, or changes the settings that `changes` names. Only a declaration that changes something needs the right
-    /// `manage`. An existing topic keeps its settings, and [`Queue::notice`] says so.
+    /// Creates a queue, or changes the settings that are set in `changes`. The `manage` right is needed only if the
+    /// declaration changes something. If the topic already exists, it keeps its settings, and [`Queue::notice`] reports
+    /// that.
     pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, WorkError> {
         self.group(name, QUEUE_GROUP).declare(changes, None).await
     }
@@ -74,7 +75,7 @@ impl Client {
         }
     }
 
-    /// Returns the first `limit` queues whose names sort after `after`, and at most 1,000.
+    /// Returns up to `limit` queues whose names sort after `after`. A page has at most 1,000 queues.
     pub async fn queues_page(&self, after: Option<&str>, limit: u64) -> Result<Vec<Queue>, WorkError> {
         let after = after.map(str::to_owned);
         self.list_queues(&JobsCommand::Queues { after, limit }).await
@@ -119,7 +120,7 @@ impl Group {
 }
 
 impl QueueHandle {
-    /// Declares the queue with these settings.
+    /// Sets the settings that this handle uses when it declares the queue.
     #[must_use]
     pub fn settings(self, changes: QueueChanges) -> Self {
         Self {
@@ -160,13 +161,15 @@ impl QueueHandle {
         }
     }
 
-    /// Returns the next job that died without an answer from its worker, if there is one. Call [`Self::crash_reported`]
-    /// within a minute. Otherwise the job is offered again, up to three times in total.
+    /// Returns the next job that became dead because its worker never answered, for example after a crash. Call
+    /// [`Self::crash_reported`] for it within a minute. Otherwise the cluster offers the job again, up to three times
+    /// in total.
     pub async fn next_crash(&self) -> Result<Option<Crashed>, WorkError> {
         self.ask_about_crash(None).await
     }
 
-    /// Confirms that the application has been told of a job from [`Self::next_crash`].
+    /// Confirms that the application has received a job from [`Self::next_crash`], so that the cluster does not offer
+    /// the job again.
     pub async fn crash_reported(&self, job: &Crashed) -> Result<(), WorkError> {
         self.ask_about_crash(Some(job.ticket)).await.map(drop)
     }
@@ -199,8 +202,8 @@ impl QueueHandle {
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
         let id = job.id_or_new(client);
-        // If the job asks for its result with a header, send it as a plain message. Programs expect such a result in
-        // `results.<queue>`, and it is stored there only for a plain message.
+        // If the job has the header that asks for a result, send the job as a plain message. Programs that set this
+        // header expect the result in `results.<queue>`, and the result goes there only if the job was a plain message.
         if keep_result_ms(&job.headers).is_some() {
             // Ignore a failed lookup of the queue, because the publish below retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
@@ -241,9 +244,11 @@ impl QueueHandle {
         Ok(())
     }
 
-    /// Declares a queue that a lookup did not find. If this handle has declared the queue before, a rejection is
-    /// ignored, because the queue may well exist. A user who may only publish cannot list queues, so the lookup misses
-    /// the queue. The declaration is then rejected if an operator has changed the settings meanwhile.
+    /// Declares a queue after a lookup did not find it. If this handle has declared the queue before, a rejection is
+    /// ignored, because the queue probably exists.
+    ///
+    /// This happens to a user who only has the right to publish. That user cannot list queues, so the lookup misses the
+    /// queue. If an operator has changed the settings meanwhile, the declaration is then rejected.
     pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
         match self.declare_for_jobs(until).await {
             Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {
@@ -264,7 +269,7 @@ impl QueueHandle {
         })
     }
 
-    /// Returns the queue's group, which lists, pauses, runs, cancels and redrives its jobs.
+    /// Returns the queue's group. Use it to list, pause, run, cancel and redrive the queue's jobs.
     pub fn group(&self) -> &Group {
         &self.group
     }

@@ -1,11 +1,12 @@
-//! The settings with which a group is created or changed.
+//! The settings for creating or changing a group.
 
 use std::time::Duration;
 
 use super::duration_to_ms;
 use crate::{GroupChanges, OnExhausted, Order, SubscribeStart};
 
-/// Settings for [`crate::Group::set`]. A setting that is not named keeps its value, or gets the default in a new group.
+/// Settings for [`crate::Group::set`]. A setting that you do not set keeps its current value, or gets the default in a
+/// new group.
 ///
 /// [`GroupChanges`] has a field for every setting, and converts into this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +28,8 @@ impl GroupSetup {
         Self::default()
     }
 
-    /// Sets where a new group starts. The default is the next new record, but for a [`crate::Worker`] the oldest one.
+    /// Sets where a new group starts. By default, it starts at the next new record. A group that a [`crate::Worker`]
+    /// creates starts at the oldest record by default.
     pub fn start(mut self, start: SubscribeStart) -> Self {
         self.start = Some(start);
         self
@@ -58,7 +60,7 @@ impl GroupSetup {
         self
     }
 
-    /// Sets what happens to the key of a dead letter.
+    /// Sets what happens to a record's key when the record has used up its attempts and becomes a dead letter.
     pub fn on_exhausted(mut self, then: OnExhausted) -> Self {
         self.changes.on_exhausted = Some(then);
         self

@@ -1,6 +1,6 @@
-//! The requests that may take long: pulls, redrives and drops. Each uses its own connection, and is split into requests of
-//! about a second, so that the client notices a silent node. A shared connection detects a silent node by itself, so pulls
-//! on a shared connection can wait longer.
+//! Requests that can take a long time: pulls, redrives and drops. Each uses its own connection. The client splits each
+//! into short requests of about a second, so that it notices a silent node. A shared connection detects a silent node
+//! by itself, so a pull on a shared connection can use longer requests.
 
 use std::{pin::pin, sync::Mutex, time::Duration};
 
@@ -30,10 +30,10 @@ struct UsedConnection {
 }
 
 impl Group {
-    /// Takes 1 to `max` records, each with its receipt. If there are none, waits for up to `wait`, and then returns none.
-    /// `max` is at most 1,024.
+    /// Pulls up to `max` records, each with its receipt. `max` is 1 to 1,024. If no record is available, waits for up
+    /// to `wait`, and then returns an empty list.
     ///
-    /// Records that nobody answers are delivered again after the group's acknowledgement timeout.
+    /// A record that gets no answer is redelivered after the group's acknowledgement timeout.
     pub async fn pull(&self, max: u64, wait: Duration) -> Result<Vec<RecordDetails>, WorkError> {
         let began = Instant::now();
         let (left, slice) = (
@@ -52,9 +52,9 @@ impl Group {
                 None
             });
             let wait = left();
-            // `turn` is this pull's permit from `pull_turns`, and other pulls may be waiting for it. On a shared
-            // connection, the first request does not wait for jobs, so that the permit is released quickly. A pull with
-            // its own connection releases the permit at once.
+            // This pull holds `turn`, a permit from `pull_turns`, and other pulls might be waiting for it. So release
+            // it soon. On a shared connection, the first request returns without waiting for jobs, and the permit is
+            // released after it. A pull with its own connection releases the permit at once.
             let asked = |is_shared| {
                 if is_shared {
                     Duration::ZERO
@@ -117,22 +117,25 @@ impl Group {
         })
     }
 
-    /// Delivers dead letters to this group again, from attempt 1. The letters stay in their topic, and are marked so that a
-    /// repeated redrive skips them. If no group has this handle's name, the NATS consumer of that name is used. The name
-    /// `<consumer> (NATS)` also selects a NATS consumer.
+    /// Delivers dead letters to this group again, starting from attempt 1. The dead letters stay in their topic, but
+    /// are marked so that a repeated redrive skips them. If no group has this handle's name, the request applies to the
+    /// NATS consumer with that name. To select a NATS consumer explicitly, name the handle `<consumer> (NATS)`.
     ///
-    /// If an attempt gets no reply, the client repeats it. The number of letters that the first attempt handled is then
-    /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
+    /// If an attempt gets no reply, the client resends the request. The redrive then completes, but the client cannot
+    /// tell how many dead letters the first attempt handled. So the call returns [`WorkError::Unknown`], and the
+    /// error's text says that the request is complete.
     pub async fn redrive(&self, letters: Letters) -> Result<Settled, WorkError> {
         self.redrive_or_drop(true, letters, 0..u64::MAX).await
     }
 
-    /// Marks dead letters like [`Self::redrive`] without delivering them, and frees their parked keys.
+    /// Marks dead letters as handled, like [`Self::redrive`], but does not deliver them again. Releases the keys that
+    /// these dead letters have parked (blocked).
     pub async fn drop_dead_letters(&self, letters: Letters) -> Result<Settled, WorkError> {
         self.redrive_or_drop(false, letters, 0..u64::MAX).await
     }
 
-    /// Frees the parked (blocked) keys whose dead letters have been deleted. [`Letters::All`] does that, too.
+    /// Releases the parked (blocked) keys whose dead letters have been deleted. Dropping [`Letters::All`] also releases
+    /// these keys.
     pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
         self.redrive_or_drop(false, Letters::All, 1..1).await
     }
@@ -193,14 +196,15 @@ impl Group {
         Ok(total)
     }
 
-    /// Sends the request that `request` builds. The argument of `request` says whether the connection is shared. Returns the
-    /// answer and the connection, which the caller may keep.
+    /// Calls `request(is_shared)` to build a request, and sends it. `is_shared` says whether the connection is shared.
+    /// Returns the answer and the connection, so that the caller can reuse the connection.
     async fn send_slow_request(
         &self,
         group: &str,
         request: impl Fn(bool) -> WorkRequest,
     ) -> Result<(Vec<RecordDetails>, WorkReply, UsedConnection), WorkError> {
-        // A pull whose answer was lost can be ignored, because its records are redelivered.
+        // If the answer to a pull is lost, the pull can simply be repeated, because the group redelivers the lost
+        // records.
         let is_pull = matches!(request(true), WorkRequest::Pull { .. });
         let (inner, command) = (&self.client.inner, &|is_shared| {
             self.command(group, request(is_shared))
@@ -211,8 +215,9 @@ impl Group {
             let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(at);
             let fits = |wire: &Wire| wire.puller.is_none() || self.client.worker.is_some();
-            // Only pulls reuse spare connections. A spare connection may have been closed while idle, and a request on
-            // it then looks like an attempt whose answer was lost. That is harmless only for a pull.
+            // Only pulls reuse spare connections. A spare connection might have been closed while it was idle. The
+            // client cannot distinguish a request on such a connection from a request whose answer was lost. Only a
+            // pull can safely be repeated in that case.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node, ConnectionPurpose::Changes).await {
@@ -252,9 +257,10 @@ impl Group {
         inner.retry_with(Idempotency::Idempotent, until, attempt).await?
     }
 
-    /// Sends a command. Returns the records of the answer, and its last line. Fails when `give_up` completes, except if the
-    /// answer has begun to arrive and may be waiting for the memory meter. Giving up then would cost its records a delivery
-    /// attempt.
+    /// Sends a command. Returns the records of the answer, and its last line.
+    ///
+    /// Fails when `give_up` completes, unless the answer has already begun to arrive. The rest of the answer might only
+    /// be waiting for the memory meter, and giving up would use up a delivery attempt of each record in it.
     async fn exchange(
         &self,
         wire: &mut Wire,

@@ -72,7 +72,8 @@ impl Step {
         }
     }
 
-    /// Stores the value of a step, unless the job has a step of this name.
+    /// Creates a step that stores `value` under `name`. If the job already has a step with this name, nothing is
+    /// stored.
     pub fn value(name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         Self {
             value: value.into(),
@@ -80,8 +81,9 @@ impl Step {
         }
     }
 
-    /// Creates a step that takes the signal `name`, or puts the job to sleep until that signal arrives. If the job runs
-    /// several times, only the timeout of the first run counts. Read the outcome with [`Group::steps`].
+    /// Creates a step that waits for the signal `name`. If the signal has already arrived, the job continues. Otherwise
+    /// the job sleeps until the signal arrives. If the job runs several times, only the `timeout` of the first run
+    /// counts. Read the outcome with [`Group::steps`].
     pub fn wait(name: impl Into<String>, timeout: Option<Duration>) -> Self {
         Self::new(
             name,
@@ -91,9 +93,9 @@ impl Step {
         )
     }
 
-    /// Creates a step that sends one piece of a join: up to 1,000 child jobs, each made by [`crate::NewJob::to`]. After
-    /// the last piece, the job sleeps until all children have ended. Every run of the job must list the same children
-    /// from position 0, until a run gets past the join.
+    /// Creates a step that adds child jobs to a join. One step, called a piece, carries up to 1,000 children, each made
+    /// by [`crate::NewJob::to`]. After the last piece, the job sleeps until all children have ended. Until a run of the
+    /// job gets past the join, every run must send the same children again, starting at position 0.
     pub fn join(name: impl Into<String>, piece: Piece, children: impl IntoIterator<Item = Publish>) -> Self {
         Self::new(name, StepAction::Join(piece)).messages(children)
     }
@@ -124,7 +126,8 @@ impl Step {
         self
     }
 
-    /// Adds messages and jobs to a [value](Self::value). They are stored with it, exactly once, and have the limits of a batch.
+    /// Adds messages and jobs to a [value](Self::value) step. They are stored together with the value, exactly once.
+    /// The limits of a batch apply.
     pub fn messages(mut self, messages: impl IntoIterator<Item = Publish>) -> Self {
         self.messages.extend(messages);
         self
@@ -190,16 +193,17 @@ impl Step {
 
 impl Group {
     /// Stores a step of the job that has this receipt, and extends the job's deadline. If the step adds jobs to a
-    /// missing queue, that queue is declared. Needs log format 5, and a client that [knows
+    /// missing queue, that queue is declared. Needs log format 5, and a client that [supports
     /// steps](crate::Client::as_worker).
     ///
-    /// After [`Stepped::Sleeping`], send no other answer. End a [`crate::Lease`] before a wait or a join, or else the
-    /// lease could take the job's next delivery. [`Stepped::Known`] can also stem from an attempt of this call whose
-    /// reply was lost.
+    /// After [`Stepped::Sleeping`], send no other answer. End any [`crate::Lease`] before a wait or a join, or else the
+    /// lease could swallow the job's next delivery. [`Stepped::Known`] can also mean that this call stored the step in
+    /// an earlier attempt whose reply was lost.
     ///
     /// After [`WorkError::Unknown`], repeat the call. [`WorkError::ReceiptExpired`], [`WorkError::Cancelled`] and
-    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays valid. So keep the value,
-    /// and send the step again: when the cluster has space, or without the message that the error names.
+    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays valid, so keep the value
+    /// and send the step again. Depending on the error, first wait until the cluster has space, or remove the message
+    /// that the error names.
     pub async fn step(&self, receipt: &str, step: &Step) -> Result<Stepped, WorkError> {
         let command = step.encode(self.queue_with_steps()?, receipt)?;
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);

@@ -20,10 +20,10 @@ use super::{
 };
 use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pause_meter::Moment};
 
-/// The pause before an answer that was not stored is sent again.
+/// The pause before the worker resends an answer that the cluster has not stored.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);
-/// The delay before a job runs again, if the cluster still had no space for the job's messages after the worker has
-/// waited.
+/// If the cluster has no space for a job's messages, the worker waits for a while. If there is still no space, the job
+/// runs again after this delay.
 const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
 /// Like `NO_ROOM_DELAY`, for a message that exceeds the cluster's size limit. Only an operator can raise that limit.
 const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
@@ -32,14 +32,16 @@ const HANDLER_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How the work on a job has ended.
 enum AttemptEnd {
-    /// The delivery with this receipt needs no further answer.
+    /// The worker has already sent its answer with this receipt, or the receipt is no longer valid. Nothing more needs
+    /// to be sent for this delivery.
     Over(String, Result<(), WorkError>),
     Failed(JobError),
     Cancelled,
 }
 
 impl Worker {
-    /// Runs one job. `arrived` is when the job was received, and `pause` is how long it may have waited before that.
+    /// Runs one job. `arrived` is when the job was received. `pause` is how long the job might have sat unread before
+    /// that.
     pub(super) async fn run_job<R, F>(
         &self,
         handler: &impl Fn(RecordDetails) -> F,
@@ -83,8 +85,8 @@ impl Worker {
         let release = || self.retry_answer(|| self.group.nack(receipt, None, None));
         let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
             AttemptEnd::Over(answered, result) if answered == *receipt => result,
-            // The job was redelivered to this lease at the last moment, so the answer used an outdated receipt. Give
-            // the new delivery back with a nack.
+            // The job was redelivered to this lease at the last moment, so the answer used an outdated receipt. Nack
+            // the new delivery, so that the group does not wait for its deadline.
             AttemptEnd::Over(..) => release().await,
             AttemptEnd::Failed(error) => {
                 if !matches!(error.then, NextAction::Defer(..)) {
@@ -106,7 +108,8 @@ impl Worker {
         }
     }
 
-    /// Returns the name by which a user would look up the job: its id in a queue, and its offset in any other group.
+    /// Returns the name to use for the job in messages: its id in a queue, and its offset in any other group. A user
+    /// can look up the job by this name.
     fn job_name(&self, offset: u64, id: &str) -> String {
         match &*self.group.name {
             QUEUE_GROUP => format!("job {id}"),
@@ -114,8 +117,8 @@ impl Worker {
         }
     }
 
-    /// Checks that the job still belongs to this worker. Returns `None` if it does, and otherwise how the attempt has
-    /// ended.
+    /// Checks that the job still belongs to this worker. Returns `None` if the handler can start. Otherwise returns the
+    /// outcome of the attempt.
     async fn check_receipt(&self, lease: &Lease, age: Duration) -> Option<AttemptEnd> {
         tokio::select! {
             biased;
@@ -131,8 +134,9 @@ impl Worker {
         }
     }
 
-    /// Aborts a handler. A handler that blocks its thread cannot be aborted. If its job holds a key or a unique name, waits
-    /// for that handler to end, because answering earlier would let a conflicting job start.
+    /// Aborts a handler. A handler that blocks its thread cannot be aborted. In that case, if the job has a key or a
+    /// unique name, this function waits for the handler to end. Answering earlier would let a conflicting job start
+    /// while the handler still runs.
     async fn stop_handler<T>(&self, mut task: AbortOnDropHandle<T>, offset: u64, id: &str, has_key: bool) {
         task.abort();
         if timeout(HANDLER_ABORT_TIMEOUT, &mut task).await.is_ok() {
@@ -155,7 +159,8 @@ impl Worker {
         }
     }
 
-    /// Returns whether the job has a unique name, or a key by which its group may be ordered.
+    /// Returns whether other jobs might have to wait for this job: it has a unique name, or it has a key and its queue
+    /// is ordered by key. In a group that is not a queue, the order is not checked, so any key counts.
     async fn blocks_other_jobs(&self, offset: u64, id: &str, has_key: bool) -> Result<bool, WorkError> {
         let (client, name) = (&self.group.client, &*self.group.topic);
         let queue = match &*self.group.name {
@@ -178,8 +183,8 @@ impl Worker {
         }
     }
 
-    /// Sends an answer. If the node extends this worker's deadlines (`hold`), keeps retrying throughout an outage.
-    /// Without an answer, the node would keep extending the job until `max_run` has passed.
+    /// Sends an answer. If the node extends this worker's deadlines (`hold`), keeps retrying throughout an outage. If
+    /// the worker gave up, the node would keep extending the job's deadline until `max_run` has passed.
     async fn retry_answer<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
     where
         F: Future<Output = Result<(), WorkError>>,
@@ -247,7 +252,8 @@ impl Worker {
                 Some(FinishFailure::Hopeless) => {
                     return AttemptEnd::Failed(JobError::reject(refused).kind("OutputRefused"));
                 }
-                // Do not wait for the limit to be raised, because this worker could not run other jobs meanwhile.
+                // Do not wait for an operator to raise the limit. The waiting job would keep this worker from running
+                // other jobs.
                 Some(FinishFailure::AboveLimit) => ABOVE_LIMIT_DELAY,
                 Some(FinishFailure::NoRoom | FinishFailure::Outage)
                     if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>

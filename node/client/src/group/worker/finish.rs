@@ -1,4 +1,5 @@
-//! What the worker loop stores with a job's acknowledgement, and which parts it can leave out if they are refused.
+//! The data that the worker loop stores with a job's acknowledgement. If the cluster refuses a part of it, the loop can
+//! sometimes retry without that part.
 //!
 //! For a queue in log format 5, the node decides whether to keep the result. In all other cases, the result is sent as
 //! the last message of the finish.
@@ -41,7 +42,8 @@ impl Finish {
         stored.map(drop)
     }
 
-    /// Removes the part that has caused `error`, if the job can end without it, and names that part.
+    /// If the job can finish without the message or result that caused `error`, removes that part. Returns a
+    /// description of the removed part, such as "its result", or `None` if nothing was removed.
     pub(super) fn remove_refused_part(&mut self, error: &WorkError) -> Option<String> {
         if let WorkError::Message(refused) = error
             && let Some(at) = refused.index.filter(|at| *at < self.messages.len())

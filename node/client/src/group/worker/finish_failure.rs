@@ -1,5 +1,5 @@
-//! Classifies why a job's results were not stored. A failure may cost the job an attempt only if the job itself has
-//! caused that failure.
+//! Classifies why a job's results were not stored. Only a failure that the job itself caused is allowed to use up one
+//! of its attempts.
 
 use wiber_protocol::{
     line::{InputLimits, WorkRefusal},
@@ -17,10 +17,10 @@ pub(super) enum FinishFailure {
     Outage,
     /// A message is larger than this cluster's `max_message`.
     AboveLimit,
-    /// A message is invalid or too large for the default limits, or the job asks for a result that this user may not store. Another
-    /// attempt would only repeat the job's effects.
+    /// A message is invalid or too large for the default limits, or this user lacks the right to store the result that
+    /// the job asks for. Another attempt would run the job's side effects again, and then fail in the same way.
     Hopeless,
-    /// A message's condition does not hold, or the refusal is unknown.
+    /// A message's condition, such as an expected offset, is not met, or the client does not recognize the refusal.
     OfJob,
 }
 

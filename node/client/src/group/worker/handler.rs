@@ -7,8 +7,8 @@ use wiber_protocol::{jobs::DeferScope, work::MAX_DELAY_MS};
 
 use crate::Publish;
 
-/// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`. The error's type is
-/// then its [kind](Self::kind).
+/// The error that a handler returns when its job fails. Any other error converts into a request for a retry, so a
+/// handler can use `?`. The name of the converted error's type becomes the [kind](Self::kind).
 #[derive(Clone, Debug, Eq)]
 pub struct JobError {
     pub(super) text: String,
@@ -31,8 +31,8 @@ pub(super) enum NextAction {
 }
 
 impl JobError {
-    /// Asks for another attempt after the group's backoff. In a group without one, the delays are 1 s, 5 s, 30 s, 2 min, 10 min,
-    /// 30 min, and then an hour. After the last attempt, the dead letter has this text.
+    /// Asks for another attempt after the group's backoff. If the group has no backoff, the delays are 1 s, 5 s, 30 s,
+    /// 2 min, 10 min, 30 min, and then an hour. If this was the last attempt, `text` becomes the dead letter's error.
     pub fn retry(text: impl fmt::Display) -> Self {
         Self {
             text: text.to_string(),
@@ -41,7 +41,7 @@ impl JobError {
         }
     }
 
-    /// Like [`Self::retry`], after this delay, at most 30 days.
+    /// Like [`Self::retry`], but waits for `delay` instead of the backoff. The maximum is 30 days.
     pub fn retry_after(delay: Duration, text: impl fmt::Display) -> Self {
         Self {
             text: text.to_string(),
@@ -106,9 +106,11 @@ impl<E: std::error::Error> From<E> for JobError {
     }
 }
 
-/// What is stored together with a job's acknowledgement. A handler returns `()`, one message, a list of messages, or a value as
-/// `String` or [`Bytes`]. The value is stored only if the job [asks for its result](Publish::ask_result); the default is empty.
-/// If the value is too large, the job is done without it.
+/// The messages and the result value that are stored together with a job's acknowledgement. A handler returns `()`, one
+/// message, a list of messages, or a value as `String` or [`Bytes`].
+///
+/// The value is empty by default, and is stored only if the job [asks for its result](Publish::ask_result). If the
+/// value is too large, the job still counts as done, but the value is not stored.
 #[derive(Clone, Debug, Default)]
 pub struct JobResults {
     pub(super) messages: Vec<Publish>,

@@ -1,4 +1,5 @@
-//! Detects that a job will get no result. Nothing is published in that case, so the wait polls the job's group.
+//! Detects that a job will never get a result. Nothing is published to the results topic in that case, so the wait
+//! polls the job's state in its group.
 
 use std::time::Duration;
 
@@ -8,17 +9,18 @@ use wiber_protocol::jobs::{JobQuery, JobState};
 use super::AwaitedResult;
 use crate::{Consistency, Read, ReadError, ReadFrom, ResultError, WorkError};
 
-/// The first pause between polls. The pause then doubles up to the maximum. A job that ends quickly causes no poll.
+/// The pause before the first poll. The pause then doubles up to `LONGEST_PAUSE`. A job that ends within the first
+/// pause is never polled.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// The waits of one client poll one at a time, with this pause in between. So thousands of waits do not delay the client's
-/// other reads.
+/// All waits of a client take turns to poll, with this pause between two polls. This keeps thousands of waits from
+/// delaying the client's other reads.
 const PAUSE_BETWEEN_POLLS: Duration = Duration::from_millis(5);
 const DELAYED_PAGE_SIZE: u64 = 128;
 
 impl AwaitedResult {
-    /// Waits until the job has ended, and returns the error to report if no result is stored. Never returns if the job
-    /// cannot be found.
+    /// Polls until the job has ended, and returns the error that the caller reports if no result is stored. Never
+    /// returns if the job has no known offset and is not delayed.
     pub(super) async fn await_end(&self) -> ResultError {
         let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
         let mut delayed_at = None;
@@ -46,8 +48,8 @@ impl AwaitedResult {
         std::future::pending().await
     }
 
-    /// If the job is still a delayed message, returns the offset at which the topic ends now. The job will get a higher
-    /// offset.
+    /// If the job is still a delayed message, returns the topic's current last offset. When the job becomes due, it is
+    /// stored at a higher offset.
     async fn topic_end_if_delayed(&self) -> Result<Option<u64>, ReadError> {
         let page = self
             .client
@@ -70,8 +72,8 @@ impl AwaitedResult {
         }
     }
 
-    /// Tracks a delayed job, and sets `offset` once the job has an offset. `delayed_at` is where the topic ended while the
-    /// job was still delayed.
+    /// Polls a delayed job. While the job is delayed, stores the topic's last offset in `delayed_at`. Once the job is
+    /// no longer delayed, searches for it after that offset, and stores its position in `offset`.
     async fn follow_delayed(
         &self,
         delayed_at: &mut Option<u64>,
@@ -137,7 +139,8 @@ impl AwaitedResult {
             JobState::Done => ResultForecast::Ended(ResultError::Missing),
             JobState::Cancelled => ResultForecast::Ended(ResultError::Cancelled),
             JobState::Lost if job.worker.is_none() => ResultForecast::Ended(ResultError::Lost),
-            // Keep waiting for a lost job too: a job that was deleted while it was running can still be finished.
+            // Keep waiting for a lost job too. If the job was deleted while it was running, its worker can still finish
+            // it and store a result.
             JobState::Lost | JobState::Running => ResultForecast::Open("the job is running".to_owned()),
             JobState::Waiting => ResultForecast::Open("the job is waiting for a worker".to_owned()),
             JobState::Retrying => {
@@ -149,7 +152,7 @@ impl AwaitedResult {
 }
 
 enum ResultForecast {
-    /// The result may still come. The text says what is known of the job.
+    /// The result can still arrive. The text describes the job's current state.
     Open(String),
     Ended(ResultError),
 }

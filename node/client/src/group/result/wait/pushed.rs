@@ -1,4 +1,5 @@
-//! Waits for the result of a queue's job from log format 5 on, where a node pushes the job's end.
+//! Waits for the result of a job in a queue. From log format 5 on, a node notifies the client when the job ends, so no
+//! polling is needed.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -19,8 +20,9 @@ impl AwaitedResult {
             .with_serial(self.offset.map(serial_at))
     }
 
-    /// Waits until a node pushes the job's end. Returns `None` if no node will do so: the group is not the queue's, the
-    /// log format is older, the job is unknown, or the user may only read the results.
+    /// Waits for a node's notification that the job has ended. Returns `None` if there will be no notification: the
+    /// group is not the queue's `workers`, the log format is below 5, the job is unknown, or the user has the right to
+    /// read only the results.
     pub(super) async fn await_pushed_end(&self) -> Option<JobRecord> {
         if self.group.get().is_some_and(|group| group != QUEUE_GROUP) {
             return None;
@@ -33,8 +35,9 @@ impl AwaitedResult {
             .ok()?
     }
 
-    /// Looks for a result that is stored with the job itself, where a subscription cannot see it. Used by waits that
-    /// have no offset. Such a wait continues if the job ends without a result, because another job may reuse the id.
+    /// For a wait without an offset: waits until the job ends, and then reads its result. This finds a result that is
+    /// stored with the job itself, which a subscription would miss. Returns `None` if there is no result. The wait then
+    /// continues, because another job can reuse the id.
     pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {
         if self.offset.is_some() {
             return None;
@@ -71,7 +74,7 @@ impl AwaitedResult {
         }
     }
 
-    /// Returns the error for a pushed wait whose time is over.
+    /// Reads the job's state once more, and returns the error for a wait that has timed out without a notification.
     pub(super) async fn timeout_error(&self) -> ResultError {
         let asked = self.job().read_after_timeout().await;
         asked
