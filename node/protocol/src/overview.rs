@@ -1,4 +1,4 @@
-//! The document `/topics` of the admin port: totals of all topics, and one page of the topics that matter most.
+//! The `/topics` response of the admin port: totals over all topics, and one page of the highest-ranked topics.
 
 mod scan;
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub use self::map::PatternMap;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);
 
-/// The error for a pattern in which `>` is not the last part.
+/// The error for a pattern such as `a.>.b`: `>` must be the last part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("in a topic pattern, > must be the last part; it matches one or more parts")]
 pub struct MisplacedRest;
@@ -65,8 +65,8 @@ impl Pattern {
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
     pub fn covers(&self, other: &str) -> bool {
-        // Match `other` as if it were a topic name. Its `*` and `>` are then matched only by a wildcard of this
-        // pattern. That alone would let `a.*` cover `a.>`, so also require that a final `>` is covered by a `>`.
+        // Match `other` as if it were a topic name, so only a wildcard in `self` matches a wildcard in `other`. This
+        // test alone would wrongly let `a.*` cover `a.>`. So if `other` ends in `>`, `self` must end in `>` too.
         let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(TAIL_WILDCARD);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }
@@ -109,8 +109,8 @@ impl Pattern {
         }
     }
 
-    /// Returns an upper bound for the running time of [`Self::matches`], in units of about three nanoseconds. Log format 4
-    /// uses this cost to limit the steps of searches.
+    /// Returns an upper bound for the running time of [`Self::matches`], in units of about three nanoseconds. Log
+    /// format 4 uses this cost to limit the work in each step of a search.
     pub fn cost(&self) -> u64 {
         16 + self.0.len() as u64
     }

@@ -54,7 +54,8 @@ pub struct AnnouncedCourse {
     pub ahead_ns: i64,
     /// How much faster cluster time runs than the monotonic clock, in parts per billion.
     pub rate_ppb: i32,
-    /// Whether the node promises to change this conversion only slowly during the next [`LEASE_MS`].
+    /// Whether the node promises that its conversion from the monotonic clock to cluster time changes only slowly
+    /// during the next [`LEASE_MS`].
     pub is_steady: bool,
 }
 
@@ -129,7 +130,7 @@ impl Probe {
         out.freeze()
     }
 
-    /// Decodes a datagram. A datagram with a wrong size, or with times that no node sends, is refused.
+    /// Decodes a datagram. Fails if its size is wrong or a time is out of range.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() != PROBE_BYTES {
             let (what, found, limit) = ("probe size", bytes.len() as u64, PROBE_BYTES as u64);

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{codec::Compact, jobs::JobCounts, lanes::LaneWait};
 
-/// How long a dismissed warning ([`Harm`]) stays hidden. Warnings about lost and dead jobs instead stay hidden until
-/// further jobs are lost or die.
+/// How long a dismissed warning ([`Harm`]) stays hidden. Warnings about lost or dead jobs have no time limit: they
+/// reappear when more jobs are lost or die.
 pub const DISMISSED_MS: u64 = 24 * 3_600_000;
 
 /// A problem of a group that needs an operator's attention. Earlier variants are worse.
@@ -112,7 +112,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns the job counts without the sleeping jobs and the jobs that wait for their keys.
+    /// Returns the job counts, excluding sleeping jobs and the jobs that wait behind a sleeping job with the same key.
     pub fn awake(&self) -> JobCounts {
         JobCounts {
             waiting: self.counts.waiting.saturating_sub(self.behind_sleepers),
@@ -121,8 +121,8 @@ impl Progress {
         }
     }
 
-    /// Returns a value that is higher for a less healthy group: first by its worst problem, and then by the number of
-    /// affected jobs.
+    /// Returns a sort key: the severity of the group's worst problem, then the number of affected jobs. A less healthy
+    /// group has a higher key.
     pub fn rank(&self) -> (usize, u64) {
         let JobCounts {
             waiting,

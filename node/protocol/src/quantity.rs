@@ -39,8 +39,8 @@ pub fn time_span_or_seconds(text: &str) -> Option<Duration> {
     }
 }
 
-/// Parses a count of small units of time as programs print it, such as `1500`, `12.5` or `1e3`. Rounds up, so that nothing
-/// happens early. A number above `u64::MAX` becomes `u64::MAX`.
+/// Parses a number of small time units, such as milliseconds. Accepts the forms that programs print: `1500`, `12.5` or
+/// `1e3`. Rounds up, so that a timer never fires early. A number above `u64::MAX` becomes `u64::MAX`.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

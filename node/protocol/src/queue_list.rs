@@ -1,4 +1,5 @@
-//! All queues with their counts and their health, as one node knows them. It needs no majority.
+//! Lists all queues with their counts and health. The list comes from one node's local state, so it is available
+//! without a majority.
 
 use std::cmp::Reverse;
 
@@ -137,7 +138,7 @@ pub struct QueueList {
 }
 
 impl QueueList {
-    /// Adds a queue. The queues must come in the order of their names, and [`Self::finish`] must follow.
+    /// Adds a queue. Add the queues in name order, then call [`Self::finish`].
     pub fn add(&mut self, row: QueueRow, query: &QueueQuery) {
         self.all.count += 1;
         self.all.trouble_count += u64::from(!row.progress.harms.is_empty());
@@ -156,7 +157,8 @@ impl QueueList {
         }
     }
 
-    /// Ranks the queues, and keeps the requested ones.
+    /// Sorts the queues and keeps the page that `query` requests. A queue whose name equals the filter comes first,
+    /// then the queues with the worst problems.
     pub fn finish(&mut self, query: &QueueQuery) {
         self.queues
             .sort_by_cached_key(|row| (row.name != query.filter, Reverse(row.progress.rank().0)));

@@ -72,7 +72,8 @@ pub struct Record {
     /// The error bound of `corrected_us` in microseconds. It is valid only if `synchronised` is true.
     pub error_bound_us: u64,
     pub synchronised: bool,
-    /// The Lamport time at which the node received the record. The record's final Lamport time is never lower.
+    /// The receiving node's Lamport time when the record arrived. The record's final Lamport time is at least this
+    /// value.
     pub lamport: u64,
     /// The headers in the publisher's order. Every key is unique.
     pub headers: Vec<(String, String)>,
@@ -85,9 +86,9 @@ pub struct Record {
     pub group_op: Option<GroupOp>,
     /// The key, the time to live and other fields. A record that has any of them needs log format 2.
     pub extras: Option<Box<Extras>>,
-    /// The client's connection, if the connection has a name. The field is needed only to refuse the record if that
-    /// connection is revoked. So only [`Batch::encode_for`] writes the field, from log format 5 on, and only
-    /// [`Batch::decode`] reads it.
+    /// The client connection that sent the record, if the connection has a name. Its only purpose is to refuse the
+    /// record if that connection is revoked. So only [`Batch::encode_for`] writes the field (from log format 5 on), and
+    /// only [`Batch::decode`] reads it.
     pub sender: Option<Sender>,
     pub body: Bytes,
 }
@@ -106,8 +107,8 @@ impl Record {
         self.body.len() + self.id.len() + headers.sum::<usize>() + group_op + self.extras().size_bytes()
     }
 
-    /// Returns the size that counts towards a topic's `max_bytes`, normally the body's size. For a NATS message it is the
-    /// size that `nats-server` counts, with the subject, the block of headers and a fixed overhead.
+    /// Returns the size that counts towards a topic's `max_bytes`, normally the body's size. For a NATS message,
+    /// returns the size as `nats-server` counts it: the body plus the subject, the header block and a fixed overhead.
     pub fn stored_bytes(&self) -> usize {
         const MESSAGE_OVERHEAD_BYTES: usize = 30;
         const HEADER_BLOCK_OVERHEAD_BYTES: usize = 4;
@@ -127,8 +128,8 @@ impl Record {
         MESSAGE_OVERHEAD_BYTES + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
     }
 
-    /// Returns the cluster time at which the record arrived in this cluster. The log is roughly sorted by this time.
-    /// For an imported or restored message, it is later than the publish time.
+    /// Returns when the record arrived in this cluster, in cluster time. The log is roughly sorted by this time. An
+    /// imported or restored message arrives later than it was originally published.
     pub fn arrived_us(&self) -> i64 {
         match (&self.extras().restored, self.extras().imported()) {
             (Some(restored), _) => restored.arrived_us,
@@ -171,7 +172,7 @@ impl Batch {
         self.encode_for(0)
     }
 
-    /// Encodes the records for a log that has at least this format.
+    /// Encodes the records for a log whose format is `format` or newer.
     pub fn encode_for(&self, format: u32) -> Bytes {
         let mut names = NameTable::default();
         let mut size = 64;
@@ -216,7 +217,7 @@ impl Batch {
         )
     }
 
-    /// Decodes only the records at the positions for which `is_wanted` returns true, without their senders.
+    /// Decodes only the records whose position in the batch passes `is_wanted`. Their `sender` is left `None`.
     pub fn decode_some(bytes: Bytes, is_wanted: impl Fn(u32) -> bool) -> Result<Self, DecodeError> {
         Self::decode_with(bytes, is_wanted, read_record)
     }

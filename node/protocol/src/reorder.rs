@@ -22,7 +22,8 @@ pub struct Origin {
     pub node: Arc<str>,
 }
 
-/// The limits of a reorder buffer. If it holds too many records or bytes, it releases the earliest ones at once.
+/// The limits of a reorder buffer. When the buffer exceeds `records` or `bytes`, it releases its earliest records
+/// without waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReorderLimits {
     /// Maximum time for which a record is held, in microseconds.
@@ -35,7 +36,7 @@ pub struct ReorderLimits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Released<T> {
     pub item: T,
-    /// True if an item that was published later was released before this one.
+    /// True if the item is out of order: the buffer had already released an item with a later publish time.
     pub late: bool,
 }
 
@@ -126,7 +127,7 @@ impl<T> Reorder<T> {
         if is_due { self.pop_first() } else { None }
     }
 
-    /// Releases the next item, whether it is due or not. This empties the buffer at the end of a stream.
+    /// Releases the next item even if it is not due. Call it repeatedly to drain the buffer at the end of a stream.
     pub fn pop_any(&mut self) -> Option<Released<T>> {
         match self.late.pop_front() {
             Some(item) => Some(Released { item, late: true }),
@@ -134,7 +135,8 @@ impl<T> Reorder<T> {
         }
     }
 
-    /// Returns when the caller must call [`Self::pop`] again if no item arrives before then. `None` if no item is held.
+    /// Returns the time of the next call to [`Self::pop`], assuming that no item arrives earlier. Returns `None` if no
+    /// item is held.
     pub fn next_due_us(&self) -> Option<u64> {
         let (arrived_us, _) = self.arrivals.first_key_value()?.0;
         Some(arrived_us.saturating_add(self.limits.hold_us))

@@ -21,18 +21,18 @@ pub struct Restored {
     pub token: u64,
     /// The record's position in the restore, from 0, or [`Self::ABORT`].
     pub number: u64,
-    /// The cluster time at which a node received the record. A message itself keeps the times of its publish.
+    /// When a node received this restore record, in cluster time. A restored message keeps its original publish times.
     pub arrived_us: i64,
     pub part: Bytes,
 }
 
 impl Restored {
-    /// The number of the record that deletes what an unfinished restore has stored.
+    /// The `number` of an abort record. That record deletes everything that the unfinished restore has stored.
     pub const ABORT: u64 = u64::MAX;
 }
 
-/// The body of a restore request, of at most [`crate::import::MAX_REQUEST_BYTES`]. A request without batches only asks
-/// whether this user can restore topics into this cluster.
+/// The body of a restore request. Its size is at most [`crate::import::MAX_REQUEST_BYTES`]. A request without batches
+/// only checks that the user can restore topics into this cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// Encoded batches. Each is committed after the one before.
@@ -43,18 +43,18 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// The restore has not begun, or is given up.
+    /// The restore has not begun, or was aborted.
     Absent,
     Unfinished(Begun),
     Complete,
 }
 
-/// The log entry that began a restore, and the replicated clock there.
+/// The start of a restore: the index of its first log entry, and the replicated clock at that entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Begun {
     pub log_index: u64,
     pub clock_ms: u64,
-    /// The number of records in the existing topics that the restore has deleted.
+    /// The number of records that the restore deleted from existing topics.
     pub replaced: u64,
 }
 

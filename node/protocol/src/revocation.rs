@@ -1,9 +1,9 @@
-//! Revoking a connection, so that no delayed copy of a repeated request takes effect later.
+//! Connection revocation. It prevents the original request from taking effect after the client has retried it.
 //!
-//! A client that gets no answer repeats its request on another node. The first copy may still wait in a frozen node or
-//! in the network. So a client names each connection on which it changes something, and revokes that name before it
-//! repeats a request. A record carries its connection as a [`Sender`], and the state machine (`apply`) refuses the
-//! records of revoked connections.
+//! A client that receives no answer retries its request on another node. The original request can still be waiting in a
+//! frozen node or in the network. So the client names every connection that it uses for changes, and revokes the old
+//! connection's name before it retries. A record identifies its connection with a [`Sender`], and the state machine
+//! (`apply`) refuses the records of revoked connections.
 //!
 //! ```text
 //! sender     = user: u16 · name: u64 · opened_index: varint
@@ -18,12 +18,12 @@ use crate::codec::{DecodeError, Reader, put_varint};
 
 /// The first log format with senders and revocations.
 pub const REVOCATIONS_FORMAT: u32 = 5;
-/// Maximum number of names in one revocation. A client with more sends several.
+/// Maximum number of names in one revocation. To revoke more names, a client sends several revocations.
 pub const MAX_REVOKED_NAMES: usize = 1_000;
-/// The reason of the `ERR unavailable` that answers each change on a revoked connection.
+/// The reason text in the `ERR unavailable` reply to any change request on a revoked connection.
 pub const REVOKED_REASON: &str = "this connection is revoked, so nothing was changed: open a new one";
-/// The header of `POST /import` that gives the request a revocable name, as a connection has. Its value is the name, a
-/// space, and a [`Sender::opened_index`].
+/// The `POST /import` header that names the request, so that the client can revoke it like a named connection. The
+/// value is the name, a space, and a [`Sender::opened_index`].
 pub const HEADER_CONNECTION: &str = "wiber-connection";
 /// The header of `POST /import` with the names to revoke first, separated by spaces.
 pub const HEADER_REVOKE: &str = "wiber-revoke";
@@ -32,7 +32,7 @@ pub const HEADER_REVOKE: &str = "wiber-revoke";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionName(NonZeroU64);
 
-/// A text that is no [`ConnectionName`].
+/// The error for a text that is not a valid [`ConnectionName`].
 #[derive(Debug, thiserror::Error)]
 #[error("the name of a connection is 16 hexadecimal digits, which are not all 0")]
 pub struct BadName;
@@ -75,7 +75,8 @@ pub struct Sender {
     /// A hash of the user's name. Each user revokes only its own connections.
     pub user: u16,
     pub name: ConnectionName,
-    /// A log index that was committed before the client sent its first change. Any revocation of the name comes after it.
+    /// A log index that was committed before the client sent its first change on this connection. So any revocation of
+    /// the connection has a higher index.
     pub opened_index: u64,
 }
 
@@ -100,8 +101,8 @@ impl Sender {
 pub struct Revocation {
     /// See [`Sender::user`].
     pub user: u16,
-    /// Whether the user may delete records. If so, the revocation is accepted even on a full disk, as a deletion is.
-    /// The client may have to revoke a connection before it can repeat a deletion.
+    /// Whether the user has the right to delete records. If so, the revocation is accepted even on a full disk, like a
+    /// deletion. Otherwise a client that must revoke a connection before it retries a deletion could not free the disk.
     pub is_urgent: bool,
     pub names: Vec<ConnectionName>,
 }

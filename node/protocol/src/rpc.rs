@@ -33,8 +33,8 @@ use crate::{
 };
 
 const VERSION: u8 = 1;
-/// The newest form of frames that this program reads. A node sends a form only to nodes that have said in their
-/// [`Hello`] that they read it, because released nodes close a connection at any frame that they do not know.
+/// The newest frame version that this program reads. A node sends a frame only if the receiver's [`Hello`] announced a
+/// version that includes the frame. The reason is that released nodes close the connection on any unknown frame.
 ///
 /// | value | frames |
 /// |---|---|
@@ -173,7 +173,7 @@ impl Frame {
         })
     }
 
-    /// Returns the kind of the RPC. A refusal has no kind, because it may answer any request.
+    /// Returns the kind of the RPC. Returns `None` for a refusal, because a refusal can answer a request of any kind.
     pub fn kind(&self) -> Option<RpcKind> {
         match &self.body {
             Body::Request(request) => Some(request.kind()),

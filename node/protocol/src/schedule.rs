@@ -15,11 +15,12 @@ use crate::{
 
 /// The first log format with schedules.
 pub const SCHEDULES_FORMAT: u32 = 4;
-/// The first log format whose nodes all read `L`, `W` and `#` in a cron expression.
+/// The first log format that guarantees that every node understands `L`, `W` and `#` in a cron expression.
 pub const MOVING_DAYS_FORMAT: u32 = 5;
 /// Maximum number of schedules in a cluster. A further one is refused.
 pub const MAX_SCHEDULES: usize = 10_000;
-/// Maximum size of all schedules together, because every node keeps them in memory. A declaration beyond it is refused.
+/// Maximum total size of all schedules. It is limited because every node keeps them in memory. A declaration that would
+/// exceed it is refused.
 pub const MAX_SCHEDULES_BYTES: usize = 16 << 20;
 /// Maximum length of a schedule's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 128;
@@ -158,7 +159,8 @@ impl ScheduleRun {
     }
 }
 
-/// Returns the id of a run's message. A run that was requested has a `token`.
+/// Returns the id of a run's message: `<name>@<due_ms>` for a regular run, or `<name>@run<token>` for a run that a user
+/// requested.
 pub fn run_id(name: &str, due_ms: i64, token: Option<u64>) -> String {
     match token {
         Some(token) => format!("{name}@run{token}"),
@@ -166,7 +168,8 @@ pub fn run_id(name: &str, due_ms: i64, token: Option<u64>) -> String {
     }
 }
 
-/// Returns each way to read `text` as `<queue>/<name>`. Both parts can contain slashes.
+/// Returns every possible split of `text` into `<queue>/<name>`. Both parts can contain slashes, so `a/b/c` yields
+/// (`a`, `b/c`) and (`a/b`, `c`).
 pub fn qualified_names(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices('/')
         .map(|(at, _)| (&text[..at], &text[at + 1..]))
@@ -237,12 +240,13 @@ impl Schedule {
         self
     }
 
-    /// Returns the headers in the form of a record.
+    /// Returns the headers as a list of key-value pairs, as a record stores them.
     pub fn header_list(&self) -> Vec<(String, String)> {
         self.headers.clone().into_iter().collect()
     }
 
-    /// Returns the headers for a run that is a job: the schedule's headers, with a request to keep the job's result.
+    /// Returns the headers for a run that is a job. These are the schedule's headers, plus a default
+    /// `HEADER_RESULT_TTL` if they lack it, so that the job's result is kept.
     pub fn job_headers(&self) -> Vec<(String, String)> {
         let mut headers = self.header_list();
         if !self.headers.contains_key(HEADER_RESULT_TTL) {
@@ -266,7 +270,7 @@ impl Schedule {
 }
 
 impl Overlap {
-    /// Each value with its word in commands and documents.
+    /// The name of each variant in commands and documents.
     pub const WORDS: [(&str, Self); 2] = [("allow", Self::Allow), ("skip", Self::Skip)];
 
     pub fn word(self) -> &'static str {
@@ -283,16 +287,17 @@ pub struct ScheduleOp {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScheduleAction {
-    /// Creates or replaces the schedule. If its times stay the same, `plan` is ignored.
+    /// Creates or replaces the schedule. If the schedule exists and its times do not change, `plan` is ignored.
     Set {
         schedule: Arc<Schedule>,
         plan: Plan,
-        /// The topic that the schedule has now, if the schedule exists. It may differ from the record's topic. The user
-        /// has the rights for both topics.
+        /// The schedule's current topic, if the schedule exists. It can differ from the record's topic. The user has
+        /// the rights for both topics.
         old_topic: Option<String>,
     },
     Delete,
-    /// The record is the message of the run that is due. It is refused unless the schedule still has this revision.
+    /// The record is the message of the due run. The record is refused if the schedule's revision is no longer
+    /// `revision`.
     Run {
         revision: u64,
         plan: Plan,
@@ -302,7 +307,8 @@ pub enum ScheduleAction {
         revision: u64,
         plan: Plan,
     },
-    /// Like `Set`, but the schedule belongs to its queue, so schedules of the same name in other topics stay.
+    /// Like `Set`, but the schedule's name is scoped to its queue. So it does not replace schedules with the same name
+    /// in other topics.
     SetInQueue {
         schedule: Arc<Schedule>,
         plan: Plan,
@@ -323,7 +329,7 @@ pub enum ScheduleAction {
 /// The next run of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The runs that were due up to this time need not be published any more.
+    /// Runs that were due at or before this time no longer need to be published.
     pub after_ms: i64,
     pub next_ms: i64,
 }

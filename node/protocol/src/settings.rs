@@ -1,21 +1,22 @@
-//! The settings of groups and topics. Each is one row in the table of `settings/group.rs` or `settings/topic.rs`. The log,
-//! the line protocol, the library, HTTP, OpenAPI, the command and the page all follow from the row.
+//! The settings of groups and topics. Each setting is one row in the table in `settings/group.rs` or
+//! `settings/topic.rs`. The row defines how the setting appears in the log, the line protocol, the library, HTTP,
+//! OpenAPI, the CLI and the dashboard.
 //!
 //! To add a setting:
 //!
-//! 1. Append a row with a free tag, and with `since` and a log format that no release has. Its default must be the
-//!    behaviour without the setting, and never changes, because stored settings omit their defaults.
-//! 2. Write its rule in `node/state`, which finds it in `consumer.definition.settings` or in `topic.bounds()`.
-//! 3. If the log format is new, the compiler asks for `NEWEST_LOG_FORMAT` in `upkeep.rs`, and for `NEWEST_VERSION` in
-//!    `node/storage/src/format.rs`.
+//! 1. Append a row with an unused tag, and set `since` to an unreleased log format. The default must match the
+//!    behaviour without the setting. Never change the default, because stored settings omit default values.
+//! 2. Implement the behaviour in `node/state`. Read the value from `consumer.definition.settings` or `topic.bounds()`.
+//! 3. If the log format is new, raise `NEWEST_LOG_FORMAT` in `upkeep.rs` and `NEWEST_VERSION` in
+//!    `node/storage/src/format.rs`. The build fails until both are raised.
 //!
 //! ```text
 //! /// Whether the group delivers nothing.
 //! paused: bool = false, since 4 => { tag: 8, option: "paused", kind: Kind::Flag, help: "Deliver nothing" },
 //! ```
 //!
-//! The first request that names the setting switches the log to its format. It is refused while a member does not read
-//! that format, so no node meets a tag that it does not know. Decoding such a tag is an error.
+//! The first request that uses the setting switches the log to the setting's format. The request is refused while any
+//! member cannot read that format. So no node ever decodes an unknown tag, which would be an error.
 //!
 //! ```text
 //! values = count varint · { tag u8 · value, see `Kind` }*
@@ -42,7 +43,8 @@ pub use self::{
 };
 use crate::codec::{DecodeError, Reader, put_varint};
 
-/// The first log format in which the settings of groups and NATS consumers have tags. Those of topics always had them.
+/// The first log format that encodes the settings of groups and NATS consumers with tags. Topic settings have tags in
+/// every format.
 pub const TAGGED_FORMAT: u32 = 4;
 
 /// The description of one setting.
@@ -55,17 +57,18 @@ pub struct Field {
     pub tag: u8,
     /// The log format that added the setting, or 0 if it is older than [`TAGGED_FORMAT`].
     pub since: u32,
-    /// The option of the line protocol and of the command, without its dashes.
+    /// The setting's option name in the line protocol and the CLI, without the leading dashes.
     pub option: &'static str,
     pub kind: Kind,
     /// The help of the command's option.
     pub help: &'static str,
     /// The error text for a value that does not fit `kind`. If this is empty, a general text is used.
     pub error: &'static str,
-    /// Whether a group's setting needs the right `manage`. Every change of a topic needs it.
+    /// Whether changing this group setting requires the `manage` right. Changing a topic setting always requires that
+    /// right.
     pub needs_manage: bool,
-    /// The setting's label in the dashboard. The next field is the placeholder text of its empty input. If `label` is
-    /// empty, the dashboard shows `option`.
+    /// `label` is the setting's label in the dashboard. If it is empty, the dashboard shows `option`. `placeholder` is
+    /// the text shown in the empty input field.
     pub label: &'static str,
     pub placeholder: &'static str,
 }
@@ -86,9 +89,9 @@ impl Field {
     };
 }
 
-/// Some settings with their values as JSON, for code that treats all settings alike.
+/// A list of settings with their JSON values, for code that handles all settings generically.
 ///
-/// They keep the order in which a client named them, because a retry is recognised by the bytes of its request.
+/// The list keeps the client's order, because nodes recognise a retry by the bytes of its request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values(pub Vec<(&'static Field, Value)>);
 

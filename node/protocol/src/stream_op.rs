@@ -23,11 +23,12 @@ use crate::{
     work::{OnExhausted, Order},
 };
 
-/// What a stream has in addition to the settings of its topic.
+/// The stream-specific settings. The other settings of a stream are stored with its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamDefinition {
     pub subjects: Vec<Pattern>,
-    /// A message id is a duplicate for this many milliseconds of the replicated clock.
+    /// The deduplication window: a repeated message id counts as a duplicate for this many milliseconds of the
+    /// replicated clock.
     pub duplicate_window_ms: u64,
     pub max_consumers: Option<u64>,
     /// Whether a subject that has `keep_per_key` messages refuses further ones.
@@ -41,7 +42,7 @@ pub struct StreamDefinition {
     pub config: String,
 }
 
-/// The settings of a stream that need log format 3, unless all have their defaults.
+/// Stream settings that need log format 3 if any of them differs from its default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct StreamRules {
@@ -80,10 +81,10 @@ pub struct ConsumerDefinition {
     /// The subjects to deliver, or the parsed `keys` of a group. An empty list stands for all subjects.
     pub filters: Vec<Pattern>,
     pub ack_policy: AckPolicy,
-    /// The acknowledgement timeouts of the second and further delivery attempts, if they differ from the first. The last
-    /// one repeats.
+    /// The acknowledgement timeouts for the second and later delivery attempts, if they differ from the first timeout.
+    /// The last value applies to all further attempts.
     pub later_timeouts_ms: Vec<u64>,
-    /// No new message is delivered while this many are not acknowledged.
+    /// Maximum number of unacknowledged messages. At this limit, the consumer delivers no new message.
     pub max_pending: u64,
     /// The consumer is deleted when nobody has used it for this long.
     pub inactive_ms: Option<u64>,
@@ -94,18 +95,18 @@ pub struct ConsumerDefinition {
     pub config: String,
 }
 
-/// The parts of a definition that need log format 3, unless all have their defaults.
+/// Consumer settings that need log format 3 if any of them differs from its default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkRules {
     /// Whether an exhausted or rejected record is copied to the dead-letter topic.
     pub has_dead_letters: bool,
-    /// The consumer is paused for this long after its definition, and counts as used meanwhile.
+    /// How long the consumer stays paused after it is defined. A paused consumer counts as in use.
     pub pause_ms: u64,
     /// The percentage of acknowledgements that cause an advisory.
     pub sample_percent: u64,
 }
 
-/// The first messages of a new consumer.
+/// Where a new consumer starts to deliver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerStart {
     pub offset: u64,
@@ -123,11 +124,12 @@ pub enum Ack {
     Retry(u64),
     /// The acknowledgement timeout begins again.
     InProgress,
-    /// Takes back this delivery attempt: it was counted, but its receiver had already left.
+    /// Undoes the delivery attempt with this number. The attempt was counted, but its receiver had already left.
     Unsent(u64),
 }
 
-/// A node's request for the next messages of a consumer. Applying it chooses the messages.
+/// A node's request for the next messages of a consumer. The state machine selects the messages when it applies the
+/// request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryRequest {
     /// The request has no effect unless the consumer has this revision.
@@ -144,7 +146,8 @@ pub struct DeliveryRequest {
 /// is refused unless its `replaces` is the current revision. A stream or consumer that does not exist has revision 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamOp {
-    /// Creates or updates the stream. A new stream takes over an existing topic, or else begins at `first_offset`.
+    /// Creates or updates the stream. If the topic already exists, a new stream adopts it. Otherwise the stream begins
+    /// at `first_offset`.
     Define {
         definition: StreamDefinition,
         settings: TopicSettings,
@@ -162,7 +165,8 @@ pub enum StreamOp {
     DeleteMessage {
         offset: u64,
     },
-    /// Reports the current cluster time, through the timestamp of this change's record. Needs log format 3.
+    /// Reports the current cluster time. The time is the timestamp of the record that carries this change. Needs log
+    /// format 3.
     Tick,
     /// Changes the consumer with this name.
     Consumer(String, ConsumerOp),
@@ -179,19 +183,19 @@ pub enum ConsumerOp {
         definition: ConsumerDefinition,
         start: ConsumerStart,
         replaces: u64,
-        /// The revision of the stream for which `start` was chosen.
+        /// The stream's revision at the time when `start` was computed.
         stream_revision: u64,
     },
     Delete,
     Deliver(DeliveryRequest),
-    /// Answers by offset. An empty list only shows that the consumer is in use.
+    /// The receivers' answers, each with its message's offset. An empty list only marks the consumer as in use.
     Acknowledge(Vec<(u64, Ack)>),
     /// [`Ack::Terminate`] with the worker's reason. It needs log format 3.
     Terminate {
         offset: u64,
         reason: String,
     },
-    /// Forgets all deliveries, and goes on at `offset`. It needs log format 3.
+    /// Discards the state of all deliveries, and resumes at `offset`. Needs log format 3.
     Reset {
         offset: u64,
         replaces: u64,
@@ -213,12 +217,13 @@ pub struct StreamMessage {
     pub header_block: Option<Bytes>,
     /// The message is stored only if the stream's newest message has this id.
     pub expect_id: Option<String>,
-    /// The message is stored only if the newest message of these subjects has this offset. 0 stands for no message.
+    /// The message is stored only if the newest message that matches the pattern has this offset. 0 means that no
+    /// message must match.
     pub expect_subject: Option<(Pattern, u64)>,
     pub rollup: Option<Rollup>,
     /// The message's expiry and schedule fields. A message with this field set needs log format 3.
     pub timing: Option<Box<Timing>>,
-    /// Set if the record is a copy from another server. It then has that server's time.
+    /// Set if the record was imported from another server. The record then keeps that server's timestamp.
     pub imported: Option<Imported>,
 }
 
@@ -230,7 +235,7 @@ pub enum StreamRefusal {
     SubjectsOverlap,
     TooManyStreams,
     TooManyConsumers,
-    /// Another consumer of the work queue gets some of the same subjects.
+    /// Another consumer of the work queue already receives some of the same subjects.
     FiltersOverlap,
     NoSuchMessage,
     /// A record without a key can only be deleted from the start of its topic.
@@ -242,9 +247,11 @@ pub enum StreamRefusal {
     MaxMessagesOfSubject,
     /// A wildcard in an expectation or a rollup covers too many subjects.
     WideWildcard,
-    /// A work queue would have a record without a key, which it could not delete.
+    /// A work queue cannot delete records without a key. So it refuses them, and it cannot be created on a topic that
+    /// contains any.
     WorkQueueNeedsKeys,
-    /// A new stream would change the limits of a topic that has records.
+    /// A new stream cannot adopt a topic that has records if it would change the topic's limits, or if it uses
+    /// retention by interest.
     TopicHasOtherLimits,
 }
 
@@ -270,7 +277,7 @@ impl ConsumerDefinition {
         Some(self.settings.max_deliveries).filter(|max| *max > 0)
     }
 
-    /// Returns whether at most one record of a key is pending.
+    /// Returns whether the consumer is ordered by key, so that at most one record per key is pending.
     pub fn by_key(&self) -> bool {
         self.settings.order == Order::Key
     }

@@ -1,5 +1,5 @@
-//! Handles text from outside: converts the Unicode encodings of editors to UTF-8, detects the characters that must not
-//! reach a terminal, and hides secrets.
+//! Handles external text. Converts UTF-16 and UTF-32, which some editors write, to UTF-8. Also detects characters that
+//! must not reach a terminal, and hides secrets.
 
 /// A byte that never occurs in UTF-8.
 const INVALID_UTF8_BYTE: u8 = 0xff;
@@ -20,8 +20,8 @@ pub fn hide<'a>(texts: impl IntoIterator<Item = &'a mut String>) {
     }
 }
 
-/// Hides the login of each address in an error message, as in `nats://shop:secret@host` or `shop:secret@host`. A password may
-/// contain any character, so all is hidden up to the last `@` of the word.
+/// Hides the login of each address in an error message, as in `nats://shop:secret@host` or `shop:secret@host`. A
+/// password can itself contain `@`, so everything up to the word's last `@` is hidden.
 pub fn without_logins(message: &str) -> String {
     let words = message.split(' ').map(|word| {
         let Some((before, host)) = word.rsplit_once('@') else {
@@ -42,7 +42,8 @@ pub fn without_logins(message: &str) -> String {
 
 /// Converts UTF-8, UTF-16 or UTF-32 to UTF-8, piece by piece. A byte order mark stays in the text.
 ///
-/// Invalid input becomes invalid UTF-8, so that the caller can name its line.
+/// Invalid input is converted to invalid UTF-8 instead of causing an error. The caller then detects it and can report
+/// the line number.
 #[derive(Debug)]
 pub struct Decoder {
     unit_bytes: usize,
@@ -54,7 +55,8 @@ pub struct Decoder {
 impl Decoder {
     /// Chooses the encoding by the first bytes of a text. The caller must also pass these bytes to [`Self::decode`].
     pub fn detect(start: &[u8]) -> Self {
-        // Without a byte order mark, recognise UTF-16 by the zero bytes in its line ends or in all of its characters.
+        // Without a byte order mark, recognise UTF-16 by its zero bytes: either a newline or every character is paired
+        // with a zero byte.
         let is_utf16 = |high: usize| {
             let (units, _) = start.as_chunks::<2>();
             let mut narrow = units.iter().filter(|unit| unit[high] == 0 && unit[1 - high] != 0);
@@ -77,8 +79,8 @@ impl Decoder {
         }
     }
 
-    /// Returns whether [`Self::detect`] guesses UTF-16, although the bytes could also be UTF-8 items that are separated
-    /// by NUL, like the input of `xargs -0`.
+    /// Returns whether the encoding is ambiguous: [`Self::detect`] guesses UTF-16, but the bytes could also be
+    /// NUL-separated UTF-8 items, like the input of `xargs -0`.
     pub fn is_in_doubt(start: &[u8]) -> bool {
         let guess = Self::detect(start);
         // Accept UTF-8 that ends in an incomplete character, because `start` may be cut off there.
@@ -91,9 +93,9 @@ impl Decoder {
         if guess.unit_bytes == 1 || !may_be_items {
             return false;
         }
-        // Trust the guess only if the text is mostly one-byte characters and includes white space. Read as
-        // NUL-separated items, such a text would be a list of single characters, some of them only white space, which
-        // is implausible.
+        // Trust the UTF-16 guess only if at least three quarters of the code units have a zero high byte, and one of
+        // those is white space. As NUL-separated items, that input would be a list of single characters including
+        // blanks, which is implausible.
         let (high, (units, _)) = (usize::from(!guess.is_big_endian), start.as_chunks::<2>());
         let mut narrow = units.iter().filter(|unit| unit[high] == 0);
         narrow.clone().count() * 4 < units.len() * 3

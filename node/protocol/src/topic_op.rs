@@ -19,8 +19,8 @@ use crate::{
     wire, wire_with,
 };
 
-/// A topic whose name has this prefix is a conversation. The topic gets its own settings with its first message, so that the
-/// cluster's `retention` does not apply.
+/// The name prefix of conversation topics. The first message creates settings for the topic, so the cluster's
+/// `retention` does not apply to it.
 pub const CONVERSATION_PREFIX: &str = "dm:";
 
 /// A change to a topic.
@@ -42,7 +42,7 @@ pub enum TopicAction {
 }
 
 impl TopicAction {
-    /// Returns the word that reports the change as done.
+    /// Returns the word that confirms the change in a reply, such as `created` or `purged`.
     pub fn done_word(&self) -> &'static str {
         match self {
             Self::Create { .. } => "created",

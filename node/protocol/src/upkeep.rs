@@ -51,10 +51,11 @@ const _: () = assert!(
     crate::settings::newest_format() <= NEWEST_LOG_FORMAT,
     "a setting has a newer log format: raise `NEWEST_LOG_FORMAT`"
 );
-/// The environment variable with which a node keeps its cluster from switching beyond a log format.
+/// The environment variable that caps a node's log format. The cluster cannot switch to a newer format while the cap is
+/// set.
 pub const PIN_VARIABLE: &str = "WIBER_MAX_LOG_FORMAT";
 
-/// A value of [`PIN_VARIABLE`] that is no log format.
+/// The error for a value of [`PIN_VARIABLE`] that is not a log format.
 #[derive(Debug, thiserror::Error)]
 #[error("{PIN_VARIABLE} must be the number of a log format, such as 3, not `{0}`")]
 pub struct BadPin(String);
@@ -73,13 +74,14 @@ pub fn parse_pin(value: Option<OsString>) -> Result<Option<u32>, BadPin> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterLimits {
     pub topics: u64,
-    /// The limit of stored records in all topics that use keys or a time to live. Each takes memory.
+    /// Maximum number of stored records across all topics that use keys or a time to live. Each of these records costs
+    /// memory.
     pub tracked_records: u64,
     pub delayed_records: u64,
 }
 
-/// The cluster's `retention` and `limits.max_message`. Applying an entry does not depend on these settings. They are
-/// stored in the log so that they stay in force while the nodes' files cannot be compared, and after a restore.
+/// The cluster's `retention` and `limits.max_message` settings. They do not affect how an entry is applied. The log
+/// stores them so that they stay in force after a restore, and while the nodes' configuration files cannot be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Here and in the next field, `None` means no limit.
@@ -99,17 +101,17 @@ pub enum Upkeep {
     Policy(Policy),
     /// Sets `limits.max_ended_jobs`. Needs format 5.
     MaxEndedJobs(u64),
-    /// Shortens times to live and delays by this many milliseconds. A restore appends this entry to the log from its
-    /// backup. Needs format 5.
+    /// Shortens all times to live and delays by this many milliseconds. A restore appends this entry to the restored
+    /// log. Needs format 5.
     Gap(u64),
-    /// Applies the cluster's retention to the topics without settings: deletes their records that were first written to
-    /// this log entry or an earlier one. The entry is the end of an index segment.
+    /// Applies the cluster's retention to the topics that have no settings of their own. Deletes their records that
+    /// were first written at or before `last_index`, which is the end of an index segment.
     Expire {
         last_index: u64,
     },
     Chunk(Chunk),
-    /// Ends an index segment and begins a new file of the log. Log cleaning then deletes the log up to here, however
-    /// much it has to copy. Needs format 3.
+    /// Ends an index segment and starts a new log file. Log cleaning then deletes the log up to this entry, no matter
+    /// how many live records it must copy first. Needs format 3.
     Erase,
     /// Ends the cleaning that an [`Self::Erase`] has asked for. Needs format 4.
     CancelErase,
@@ -227,7 +229,7 @@ impl Upkeep {
         Ok(step)
     }
 
-    /// Returns the oldest log format that has this encoded decision.
+    /// Returns the oldest log format that can store this encoded upkeep entry.
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [TAG_LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
@@ -297,7 +299,7 @@ pub struct CopyPlace {
 }
 
 impl CopyPlace {
-    /// Splits a chunk into the places of its records, and the encoded batch with which the entry ends.
+    /// Splits a chunk entry into its two parts: the places of its records, and the encoded batch that follows them.
     pub fn of_chunk(entry: &Entry) -> Result<(Vec<Self>, Bytes), DecodeError> {
         let mut reader = Reader::new(entry.payload());
         if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != TAG_CHUNK {

@@ -9,10 +9,10 @@ pub use crate::settings::{
     Order,
 };
 
-/// A worker's error is cut to this many of its last bytes.
+/// Maximum stored size of a worker's error, in bytes. A longer error is truncated at the start.
 pub const MAX_ERROR_BYTES: usize = 1_024;
-/// The default retry delays of Wiber's worker loops, for a group without a backoff: the first applies after the first
-/// failure, and so on. The last delay repeats.
+/// The retry delays that Wiber's worker loops use if the group has no backoff. The first delay follows the first
+/// failure, and so on. The last delay applies to all further failures.
 pub const DEFAULT_BACKOFF_MS: [u64; 7] = [1_000, 5_000, 30_000, 120_000, 600_000, 1_800_000, 3_600_000];
 /// Maximum number of records of one pull.
 pub const MAX_PULL_RECORDS: u64 = 1_024;
@@ -23,7 +23,7 @@ pub const MAX_NAMED_LETTERS: usize = 10_000;
 /// Maximum length of a receipt's text.
 pub const MAX_RECEIPT_BYTES: usize = 256;
 
-/// The dead letters that a redrive or a drop concerns.
+/// Selects the dead letters to redrive or drop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Letters {
@@ -39,14 +39,14 @@ pub enum Letters {
 pub struct Settled {
     /// The number of dead letters that this request has redriven or dropped.
     pub count: u64,
-    /// The number of dead letters that cannot be redriven, because their topic has begun at offset 1 again.
+    /// The number of dead letters that cannot be redriven, because their original topic has restarted at offset 1.
     pub outdated: u64,
-    /// The number of dead jobs that were not redriven, because other jobs have their unique names.
+    /// The number of dead jobs that were not redriven, because other jobs now use their unique names.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub skipped: u64,
     /// Whether the request stopped early, because the group has too many pending records. Repeat it later.
     pub is_full: bool,
-    /// If set, the request has used up its time. The next one continues with these offsets of the dead-letter topic.
+    /// Set if the request ran out of time. These offsets of the dead-letter topic are left for the next request.
     pub rest: Option<Range<u64>>,
 }
 
@@ -54,7 +54,7 @@ fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
     *count == T::default()
 }
 
-/// The last acknowledgement, nack, rejection or deferral that has taken effect with a receipt.
+/// The last answer (acknowledgement, nack, rejection or deferral) that took effect for a receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -82,12 +82,13 @@ pub struct DelayedRecord {
     pub bytes: u64,
 }
 
-/// Returns the delay after the failure of this attempt, or `None` if `backoff_ms` is empty.
+/// Returns the retry delay after attempt number `attempt` has failed. Returns `None` if `backoff_ms` is empty.
 pub fn backoff_after(attempt: u64, backoff_ms: &[u64]) -> Option<u64> {
     (1..=attempt).zip(backoff_ms).last().map(|(_, ms)| *ms)
 }
 
-/// Returns as much of a worker's error as is stored: its end, where a traceback has the cause.
+/// Returns the part of a worker's error that is stored: at most the last `MAX_ERROR_BYTES`. The end is kept because a
+/// traceback ends with the cause.
 pub fn stored_error(error: &str) -> &str {
     &error[error.ceil_char_boundary(error.len().saturating_sub(MAX_ERROR_BYTES))..]
 }

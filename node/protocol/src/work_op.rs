@@ -1,7 +1,7 @@
-//! Changes to consumer groups from log format 3 on. Each is a record in the group's topic.
+//! Changes to consumer groups, from log format 3 on. Each change is a record in the group's topic.
 //!
-//! A *holder* is a group member, or one pull, to which records are delivered. The holder's node identifies it by a
-//! random *token*.
+//! A *holder* receives a group's records. It is either a group member or a single pull. The holder's node identifies
+//! the holder by a random *token*.
 
 mod form;
 
@@ -14,7 +14,7 @@ use crate::{
 /// A change to a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkOp {
-    /// The name under which the group is listed, which can also be the name of a NATS consumer.
+    /// The name of the group or NATS consumer, as it appears in listings.
     pub group: String,
     pub action: WorkAction,
 }
@@ -33,7 +33,7 @@ pub enum WorkAction {
         token: u64,
         max: u64,
     },
-    /// Gives a member no further records.
+    /// Stops delivering new records to a member.
     Drain {
         token: u64,
     },
@@ -47,14 +47,14 @@ pub enum WorkAction {
         receipt: Receipt,
         verdict: Verdict,
     },
-    /// Gives up a record that has used up its attempts, and was deleted before its dead letter was written.
+    /// Gives up on a record that has used up its attempts but was deleted before its dead letter could be written.
     Abandon {
         offset: u64,
     },
     /// Marks dead letters as handled. With `redrives`, also delivers their records again.
     Settle {
         redrives: bool,
-        /// The log entry at which the offsets of the dead-letter topic began.
+        /// The log entry where the dead-letter topic's current numbering of offsets began.
         scope: u64,
         letters: Vec<Letter>,
     },
@@ -62,8 +62,8 @@ pub enum WorkAction {
     Declare(QueueChanges),
     /// Like `Declare`, for settings that a program declares in its source code.
     DeclareBy(Declarer, QueueChanges),
-    /// Lets a worker claim the queue's next job that died without a worker's answer. The outcome has the offset of the job's
-    /// dead letter, or 0.
+    /// Lets a worker claim the queue's next crashed job, that is, a job that died without a worker's answer. The
+    /// outcome is the offset of the job's dead letter, or 0 if there is no such job.
     ClaimCrash,
     /// Records that a worker has reported a crashed job to its application. The dead letter identifies the job.
     CrashReported {
@@ -95,7 +95,7 @@ pub struct Joiner {
     pub token: u64,
     /// Maximum number of records that the member holds at once.
     pub max_in_flight: u64,
-    /// Maximum number of records that it receives in total.
+    /// Maximum number of records that the member receives in total.
     pub limit: u64,
     /// Whether the member extends the deadlines of its records. If so, a timeout shows that the member has stopped running.
     pub extends: bool,
@@ -105,11 +105,12 @@ pub struct Joiner {
 /// Why a holder (a group member or a pull) leaves its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parting {
-    /// The client has left. Its node has sent the deliveries up to the number `sent`.
+    /// The client has left. Its node had sent it the deliveries numbered up to `sent`.
     Left { sent: u64 },
-    /// Like `Left`, but the node has ended the membership or has failed, so the departure is not blamed on any job.
+    /// Like `Left`, but the node ended the membership or failed. The client did not cause this, so no job is blamed.
     Dismissed { sent: u64 },
-    /// The connection ends, but the worker keeps running. Like a pull, it keeps the deliveries up to the number `sent`.
+    /// The connection ends, but the worker keeps running. The worker keeps the deliveries numbered up to `sent`, as it
+    /// would after a pull.
     Detached { sent: u64 },
     /// A full disk keeps the worker from answering. The attempts of its records do not count, and its receipts stay
     /// valid.
@@ -119,16 +120,16 @@ pub enum Parting {
 /// Identifies one delivery of a record to a consumer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
-    /// The id of the group. For a NATS consumer, the id's remainder by [`NATS_ID_MODULUS`].
+    /// The id of the group. For a NATS consumer, the id modulo [`NATS_ID_MODULUS`].
     pub consumer: u64,
     pub offset: u64,
     /// The sequence number of this delivery within the group.
     pub delivery: u64,
 }
 
-/// The reply subject of a NATS delivery has no field for the consumer's id, so the id is stored in the nanoseconds of
-/// the subject's timestamp, modulo this number. The number is small, so that clients that round the timestamp as a
-/// float still get the right microsecond.
+/// The reply subject of a NATS delivery has no field for the consumer's id. So the id, modulo this number, is stored in
+/// the nanosecond digits of the subject's timestamp. Some clients round the timestamp to a float. The modulus is small
+/// so that they still read the right microsecond.
 pub const NATS_ID_MODULUS: u64 = 251;
 
 /// A worker's answer to a delivery.
@@ -156,13 +157,13 @@ pub enum Verdict {
 /// A dead letter and its original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Letter {
-    /// The offset in the dead-letter topic. 0 names a parked record whose dead letter is deleted.
+    /// The offset in the dead-letter topic. 0 means that the record is parked and its dead letter was deleted.
     pub dead_offset: u64,
     pub offset: u64,
 }
 
 impl Letter {
-    /// Names a message that a NATS consumer has given up without a dead letter. That needs log format 4.
+    /// Refers to a message that a NATS consumer gave up on without writing a dead letter. Needs log format 4.
     pub fn given_up(offset: u64) -> Self {
         Self {
             dead_offset: u64::MAX,
@@ -175,11 +176,11 @@ impl Letter {
     }
 }
 
-/// The result of a [`WorkOp`]. Only the first four change anything.
+/// The result of a [`WorkOp`]. Only the first four variants can come with a change of state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
-    /// The change is in effect. The value is the number of records that were pulled, run or cancelled, or of dead
-    /// letters that were marked. For an extension, it is the acknowledgement timeout.
+    /// The change is in effect. The value counts the records that were pulled, run or cancelled, or the dead letters
+    /// that were marked. For a deadline extension, the value is the acknowledgement timeout.
     Done(u64),
     Created,
     /// The number of dead letters that were marked before the group reached its limit of pending records.
@@ -190,11 +191,11 @@ pub enum WorkOutcome {
     /// The settings are refused, because `on_exhausted: hold` needs `order: key`.
     HoldNeedsOrder,
     TooManyMembers,
-    /// The marks of the dead letters would take too much memory.
+    /// The group cannot mark more dead letters as handled, because the marks would use too much memory.
     TooManyMarks,
-    /// The group would have more than [`crate::jobs::MAX_CANCELLED_AHEAD`] cancelled jobs that it has not reached.
+    /// The group would exceed [`crate::jobs::MAX_CANCELLED_AHEAD`], the limit of cancelled jobs ahead of its position.
     TooManyCancelled,
-    /// The new settings would change more retrying jobs than one entry may.
+    /// The new settings would affect more retrying jobs than a single log entry is allowed to update.
     TooManyRetrying,
     /// The setting is about lanes, and the group has none.
     NeedsLanes,
@@ -220,7 +221,7 @@ pub enum Expiry {
     Remade,
     #[error("this is no receipt of this group in this cluster")]
     Foreign,
-    /// The job was cancelled. The answer has freed the job's key anyway, unless the answer was an extension.
+    /// The job was cancelled. The answer still freed the job's key, unless it only extended the deadline.
     #[error("the job was cancelled")]
     Cancelled,
 }

@@ -1,4 +1,7 @@
-/** The TypeScript library with the frameworks that CI does not install. `processes.test.mts` has Jest. */
+/**
+ * Tests the TypeScript library with the frameworks that CI does not install. The Jest test is in
+ * `processes.test.mts`.
+ */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -1,4 +1,7 @@
-/** A NestJS application with shutdown hooks. With the argument `awaits`, one of them waits for the worker. */
+/**
+ * A NestJS application with shutdown hooks. With the argument `awaits`, `onModuleDestroy` waits for the worker to
+ * stop.
+ */
 
 import { Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";

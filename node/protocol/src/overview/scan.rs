@@ -1,5 +1,6 @@
-//! Makes an [`Overview`] in one pass over the topics. The memory does not grow with the number of topics: the scan
-//! keeps only the best rows so far, and the topics of a family (same name prefix) arrive consecutively.
+//! Builds an [`Overview`] in one pass over the topics. Memory use does not grow with the number of topics, for two
+//! reasons. The scan keeps only the highest-ranked rows. And the topics of a family (same name prefix) arrive
+//! consecutively, so the scan completes one family at a time.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -18,7 +19,7 @@ const MAX_TROUBLE_ROWS: usize = 3;
 /// Maximum length of [`TopicRow::groups`].
 const MAX_GROUPS_PER_ROW: usize = 12;
 
-/// What a scan must know about every topic.
+/// The values that a scan needs to filter, count and rank a topic.
 #[derive(Clone, Copy)]
 pub struct TopicFacts<'a> {
     pub name: &'a str,
@@ -66,7 +67,8 @@ impl Scan {
         }
     }
 
-    /// Adds the next topic in the order of names. Calls `details` only if the topic may be listed.
+    /// Adds a topic. The caller must add the topics in name order. Calls `details` only if the topic ranks among the
+    /// top rows so far.
     pub fn add(&mut self, topic: TopicFacts<'_>, details: &dyn Fn() -> TopicDetails) {
         let groups = self.groups.remove(topic.name).unwrap_or_default();
         let row = || topic.into_row(details(), groups.clone());
@@ -245,8 +247,8 @@ impl TopicFacts<'_> {
 
     fn rank(self, order: TopicOrder, groups: &[GroupSummary]) -> u64 {
         match order {
-            // Rank only by whether the topic is busy, because the exact rate would make the rows change places all the
-            // time.
+            // Rank by whether the topic is busy, not by its exact rate. The rate fluctuates, so the rows would keep
+            // changing places.
             TopicOrder::Attention => {
                 4 * self.severity(groups)
                     + 2 * u64::from(!groups.is_empty())

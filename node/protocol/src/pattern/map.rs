@@ -1,7 +1,8 @@
-//! Finds the patterns that match a name, without visiting the others.
+//! A map that finds the patterns matching a name without testing every pattern.
 //!
-//! The *shape* of a pattern says which of its parts are literal, not wildcards. Even a large set of patterns has few shapes.
-//! For each shape, a lookup hashes the corresponding parts of the name.
+//! The *shape* of a pattern records which parts are literal and which are wildcards: `a.*.c` and `x.*.z` have the same
+//! shape. Even a large set of patterns has few shapes. For each shape, a lookup hashes the name's parts at the literal
+//! positions, and tests only the patterns with that hash.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use super::{ONE_PART_WILDCARD, Pattern, TAIL_WILDCARD};
 /// one.
 const MAX_HASHED_PARTS: usize = 16;
 
-/// One bit for each part that is no wildcard.
+/// A bit mask. Bit `n` is set if part `n` of the pattern is literal, not a wildcard.
 type Shape = u32;
 
 /// A map from patterns to values.
@@ -19,7 +20,7 @@ type Shape = u32;
 pub struct PatternMap<T> {
     /// Sorted by shape. The patterns of each shape are keyed by [`PartHashes::hash`].
     shapes: Vec<(Shape, ByHash<T>)>,
-    /// The number of patterns that collide with an earlier pattern, by having the same shape and hash.
+    /// The number of collisions: patterns that have the same shape and hash as an earlier pattern.
     alike: usize,
 }
 
@@ -73,7 +74,7 @@ impl<T> Default for PatternMap<T> {
 }
 
 impl<T> PatternMap<T> {
-    /// Calls `change` with the value of `pattern`, which is the default if the pattern is new. Removes the pattern if
+    /// Calls `change` with the value of `pattern`. A new pattern starts with `T::default()`. Removes the pattern if
     /// `change` returns false.
     pub fn change(&mut self, pattern: &Pattern, change: impl FnOnce(&mut T) -> bool)
     where
@@ -114,7 +115,7 @@ impl<T> PatternMap<T> {
         }
     }
 
-    /// Returns the patterns that may match `name`.
+    /// Returns the patterns whose hash fits `name`. Some can be false positives, so the caller must test each pattern.
     fn candidates<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a (Pattern, T)> + use<'a, T> {
         let parts = if self.is_empty() {
             PartHashes::default()
@@ -151,7 +152,7 @@ impl<T> PatternMap<T> {
             .map(|(pattern, value)| (pattern, value))
     }
 
-    /// Returns about how many patterns a lookup tests at most.
+    /// Estimates the worst-case number of patterns that one lookup tests.
     pub fn lookup_steps(&self) -> usize {
         self.shapes.len() + self.alike
     }

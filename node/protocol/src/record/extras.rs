@@ -53,7 +53,7 @@ pub enum Delay {
     UntilUs(i64),
 }
 
-/// The position at which a record was first written to the log. It stays the same when log cleaning copies the record.
+/// The record's original position in the log. When log cleaning copies the record, the copy keeps this position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
     pub log_index: u64,
@@ -69,30 +69,31 @@ pub struct Extras {
     pub ends_key: bool,
     /// If set, the record is stored only if the value of its key has this offset. 0 means that the key has no value.
     pub expect_key: Option<u64>,
-    /// The record is deleted after this many milliseconds of the cluster's running time in its topic.
+    /// The record's time to live in its topic, in milliseconds. Only time during which the cluster runs counts.
     pub ttl_ms: Option<u64>,
     /// Whether this record and the next one belong to one atomic batch.
     pub with_next: bool,
-    /// If set, the record gets no offset. When it is due, the leader publishes a copy with `releases`.
+    /// If set, the record is delayed and has no offset. When the delay ends, the leader publishes a copy whose
+    /// `releases` points to this record.
     pub delay: Option<Delay>,
-    /// The delayed record that this record is the copy of.
+    /// Set on the copy that the leader publishes when a delayed record is due. Identifies the delayed record.
     pub releases: Option<Origin>,
-    /// If set, the record is no message but a change to its topic.
+    /// If set, the record is not a message. It changes its topic.
     pub topic_op: Option<TopicAction>,
     /// Set if a NATS client has published the record.
     pub stream_message: Option<StreamMessage>,
-    /// If set, the record is no message but a change to the stream of its topic.
+    /// If set, the record is not a message. It changes the stream of its topic.
     pub stream_op: Option<Box<StreamOp>>,
-    /// If set, the record is no message but a change to a group of its topic. It needs log format 3.
+    /// If set, the record is not a message. It changes a group of its topic. Needs log format 3.
     pub work_op: Option<Box<WorkOp>>,
     /// If set, the record is either the message of a schedule's run, or a change to a schedule.
     pub schedule_op: Option<Box<ScheduleOp>>,
     /// In a dead letter, the additional data that is needed to restore the original record. Only the broker reads this
     /// field. It needs log format 4.
     pub original: Option<Bytes>,
-    /// If set, the record is no message and has no topic, but revokes connections. It needs log format 5.
+    /// If set, the record revokes connections. It is not a message and has no topic. Needs log format 5.
     pub revocation: Option<Box<Revocation>>,
-    /// What the record says about single jobs. It needs log format 5.
+    /// Job data or an operation on individual jobs, such as a new job's options or a cancellation. Needs log format 5.
     pub job_op: Option<Box<JobOp>>,
     /// Set if the record belongs to the restore of a topic. It needs log format 5.
     pub restored: Option<Box<Restored>>,
@@ -139,7 +140,7 @@ impl Extras {
         }
     }
 
-    /// Returns the worker for which the record joins or pulls.
+    /// If the record joins a queue's group or pulls from it, returns the worker that sent the request.
     pub fn worker(&self) -> Option<&Arc<WorkerInfo>> {
         match self.job_op.as_deref()? {
             JobOp::Worker(worker) => Some(worker),
@@ -155,8 +156,8 @@ impl Extras {
         }
     }
 
-    /// Returns whether the record may be stored without getting an offset yet, because it waits for its delay or for
-    /// its unique name to be free.
+    /// Returns whether the record might have to wait for its offset after it is stored. A delayed record waits until it
+    /// is due, and a job with a unique name waits until that name is free.
     pub fn may_wait(&self) -> bool {
         self.delay.is_some()
             || (self.releases.is_none() && self.terms().is_some_and(|terms| terms.unique.is_some()))

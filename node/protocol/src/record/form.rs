@@ -33,8 +33,8 @@ const FLAG_SAME_SENDER: u8 = 128;
 pub(super) struct NameTable<'a> {
     pub(super) all: Vec<&'a str>,
     refs: HashMap<&'a str, u64>,
-    /// The topic and the node of the previous record, with their indexes. If the next record has the same ones, it
-    /// needs no hash lookup.
+    /// The previous record's topic and node, with their indexes. A record that repeats these names skips the hash
+    /// lookup.
     topic: Option<(&'a str, u64)>,
     node: Option<(&'a str, u64)>,
 }

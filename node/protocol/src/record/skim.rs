@@ -1,4 +1,4 @@
-//! Finds the records of a batch without decoding them, for readers that need few.
+//! Locates the records in a batch without decoding them. This saves work for readers that need only a few records.
 
 use std::{ops::Range, sync::Arc};
 
@@ -11,20 +11,20 @@ use super::{
 };
 use crate::codec::{DecodeError, Reader};
 
-/// An encoded batch, or some of its records. They can be decoded one by one.
+/// An encoded batch, or a run of its records. The caller can decode each record separately.
 pub struct Skimmed {
     bytes: Bytes,
     head: Head,
 }
 
-/// What a reader of one topic needs from the start of a batch.
+/// The name table from the start of a batch, and the index of the reader's topic in that table.
 #[derive(Clone)]
 pub struct Head {
     names: Arc<[Arc<str>]>,
     topic: Option<usize>,
 }
 
-/// A record of a batch that is not decoded.
+/// The location of one record that is still encoded in its batch.
 pub struct Undecoded {
     /// The positions of the record's topic and node in [`Skimmed::names`].
     pub topic: usize,
@@ -55,7 +55,7 @@ impl Head {
         self.names.iter().map(|name| name.len() + 48).sum()
     }
 
-    /// Like [`Skimmed::new`], for consecutive records of the batch.
+    /// Like [`Skimmed::new`], but `bytes` contains only consecutive records of the batch, without the head.
     pub fn skim(
         &self,
         bytes: Bytes,
@@ -70,7 +70,8 @@ impl Head {
             .map(|_| skimmed)
     }
 
-    /// Adapts a visitor that cares about one topic, so that it can be passed to [`Skimmed::visit`].
+    /// Wraps `visit` for [`Skimmed::visit`]. The wrapper passes on each record's Lamport time, and also its byte range
+    /// if the record belongs to this head's topic.
     fn single_topic_visitor(
         &self,
         mut visit: impl FnMut(u64, Option<Range<usize>>),
@@ -85,7 +86,8 @@ impl Head {
 }
 
 impl Skimmed {
-    /// Calls `visit` for each record: with its [`Record::lamport`], and with its place in `bytes` if it belongs to `topic`.
+    /// Skims a batch and calls `visit` for each record. The arguments are the record's [`Record::lamport`] and its
+    /// range in `bytes`. The range is `None` for records outside `topic`.
     pub fn new(
         bytes: Bytes,
         topic: &str,
@@ -195,7 +197,8 @@ impl Skimmed {
         read_record(Reader::new(reader.bytes("record")?), &self.head.names)
     }
 
-    /// Copies the batch, so that it keeps no larger buffer alive. Returns the size of its memory.
+    /// Copies the batch's bytes, so that the larger buffer they were sliced from can be freed. Returns the batch's
+    /// memory use in bytes.
     pub fn detach(&mut self) -> usize {
         self.bytes = Bytes::copy_from_slice(&self.bytes);
         self.bytes.len() + self.head.size_bytes()

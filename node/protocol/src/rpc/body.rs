@@ -42,7 +42,8 @@ pub struct ProbeReply {
     pub configured: Vec<Member>,
 }
 
-/// A request to join the cluster. A node with a new data folder, and so a new Raft id, repeats it until it is a voter.
+/// A request to join the cluster. A node with a new data folder has a new Raft id, and repeats this request until it
+/// becomes a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
     pub raft_id: RaftId,
@@ -52,10 +53,10 @@ pub struct JoinRequest {
 /// The response to a request to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
-    /// The leader accepted the node and began to add it to the membership. The node stores this identity of the cluster
-    /// in its data folder.
+    /// The leader accepted the node and began to add it to the membership. The value is the cluster's identity, which
+    /// the node stores in its data folder.
     Accepted(FormedCluster),
-    /// Only the leader can accept a node. The value is the leader, if the answering node knows it.
+    /// The answering node is not the leader, so it cannot accept the node. The value is the leader, if known.
     NotLeader(Option<Member>),
     Refused(String),
 }
@@ -85,9 +86,10 @@ pub enum AppendReply {
 pub struct VoteRequest {
     pub vote: Vote,
     pub last: Option<LogId>,
-    /// True if the old leader asked for this election, or if a majority has lost the leader. Followers then vote at
-    /// once and do not wait for the leader's lease to end. In a pre-vote request, true instead asks the receiver
-    /// whether it has lost the leader.
+    /// In a vote request: true if the old leader asked for this election, or if a majority has lost the leader.
+    /// Followers then vote at once, without waiting for the leader's lease to end.
+    ///
+    /// In a pre-vote request: true turns the request into the question "have you lost the leader?".
     pub leadership_transfer: bool,
 }
 
@@ -183,11 +185,12 @@ pub enum PublishOutcome {
     /// The topic's setting `deny_delete` forbids the change.
     DeleteDenied,
     /// The topic cannot restart at offset 1 yet, because its last record is in the same log entry as this change. A
-    /// retry succeeds.
+    /// retry lands in a later entry and succeeds.
     TopicBusy,
     /// The record does not fit into the topic's `max_bytes` or `max_records`. Nothing was stored.
     TopicFull,
-    /// The key's value has this offset and not the expected one. 0 means no value. Nothing was stored.
+    /// The key's current value is at `offset`, not at the offset that the publisher expected. 0 means that the key has
+    /// no value. Nothing was stored.
     KeyMismatch {
         offset: u64,
     },
@@ -207,15 +210,15 @@ pub enum PublishOutcome {
     /// A stream refused the message or the change. Nothing was stored.
     Stream(StreamRefusal),
     Work(crate::work_op::WorkOutcome),
-    /// The connection on which the record arrived is revoked. Nothing was changed.
+    /// The record arrived on a revoked connection. Nothing was changed.
     SenderRevoked,
     /// The revocation is in effect.
     Revoked,
     Job(crate::job_op::JobOutcome),
 }
 
-/// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are
-/// not stored after newer records of the same publisher.
+/// Published records that a follower forwards to the leader of `term`. The leader of a later term rejects the request.
+/// Otherwise it could store these records after newer records from the same publisher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardRequest {
     pub term: u64,
@@ -245,13 +248,13 @@ pub enum ReadIndexReply {
     Failed(String),
 }
 
-/// The first request on a new connection. Both nodes say who they are and which frames they can read.
+/// The first request on a new connection. Each node sends its identity and the newest frame version that it reads.
 ///
-/// Released nodes before [`super::SAMPLE_FRAMES`] 2 close the connection when they receive this request. Later versions may
-/// add fields at the end, so a reader ignores bytes that it does not know.
+/// Released nodes with [`super::FRAMES`] below 2 close the connection when they receive this request. A reader ignores
+/// trailing bytes, so that later versions can append fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The newest frame version that the sender can read, see [`super::SAMPLE_FRAMES`].
+    /// The newest frame version that the sender can read, see [`super::FRAMES`].
     pub frames: u32,
     /// A random number that identifies the sender's process. If two processes have the same Raft id, they use copies of
     /// one data folder.
@@ -261,7 +264,7 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// The sender's name, and the address at which other nodes reach it.
     pub member: Member,
-    /// The word `network` in the sender's `cluster.yaml`. `None` for a word that the receiver does not know.
+    /// The `network` setting in the sender's `cluster.yaml`. `None` if the receiver does not recognise the value.
     pub network: Option<NetworkKind>,
     pub max_format: MaxFormat,
 }
@@ -297,8 +300,9 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the highest frame version to announce to an older node. Such a node derives the sender's log format from
-    /// the frame version, so a higher version could make it assume a newer format than this one.
+    /// Returns the highest frame version to announce to an older node. An older node derives the sender's log format
+    /// from the frame version. If we announced a higher version, it could assume that we accept a format newer than
+    /// `self.format`.
     pub fn frames(self) -> u32 {
         match self.format {
             1 => super::FORMAT_2_FRAMES - 1,
@@ -328,8 +332,8 @@ pub struct LogMark {
     /// The index of the first entry in the hash.
     pub from: u64,
     pub hash: u64,
-    /// The checksum of this entry alone. It allows comparing two logs whose hashes begin at different indexes (`from`).
-    /// `None` if the entry was deleted and only its hash is left.
+    /// The checksum of this entry alone. Two logs whose hashes begin at different indexes (`from`) can still be
+    /// compared by this checksum. `None` if the entry was deleted and only its hash is left.
     pub entry_crc: Option<u32>,
 }
 
@@ -349,7 +353,7 @@ pub struct EntriesReply {
     pub leads: bool,
     /// The last entry of the answering node. `None` if its log is empty or not open.
     pub last: Option<LogId>,
-    /// The requested entries, encoded, or a prefix of them. Empty if the log does not have the first one.
+    /// The requested entries, encoded. The list can end early, and is empty if the log lacks the first requested entry.
     pub entries: Vec<Bytes>,
 }
 
@@ -360,8 +364,8 @@ pub enum Request {
     Join(JoinRequest),
     /// Appends must be handled in order, because each one continues the previous one.
     Append(AppendRequest),
-    /// An append without entries. It may be handled before earlier appends, because it refers only to entries that the
-    /// follower already has.
+    /// An append without entries. The follower is allowed to handle it ahead of earlier appends, because it refers only
+    /// to entries that the follower already has.
     Heartbeat(AppendRequest),
     Vote(VoteRequest),
     PreVote(VoteRequest),
@@ -369,13 +373,13 @@ pub enum Request {
     Snapshot(SnapshotChunk),
     Forward(ForwardRequest),
     ReadIndex,
-    /// Like `ReadIndex`, sent by a follower. `term` is the term of the follower's newest vote, taken after the read
-    /// arrived.
+    /// Like `ReadIndex`, but sent by a follower. `term` is the term of the follower's newest vote, looked up after the
+    /// read arrived. So the request also confirms that the follower still accepts the leader of `term`.
     FollowersRead {
         term: u64,
     },
-    /// Asks which messages a NATS consumer has granted to the sender's delivery request. A node sends this if it cannot
-    /// apply that request itself.
+    /// Asks which messages a NATS consumer granted to a delivery request. The node that made the delivery request sends
+    /// this if it cannot apply the request itself.
     Grants {
         receiver: u64,
     },
@@ -392,7 +396,8 @@ pub enum Request {
     DiskSpace {
         refuses_records: bool,
     },
-    /// A node asks what the receiver's `cluster.yaml` says. `known` is the checksum of the last answer.
+    /// Asks for a summary of the receiver's `cluster.yaml`. `known` is the checksum of the previous answer, so the
+    /// receiver can omit an unchanged summary.
     Configuration {
         known: Option<u32>,
     },
@@ -406,12 +411,12 @@ pub enum Request {
         from: u64,
         to: u64,
     },
-    /// A node whose own snapshot is damaged asks for the receiver's copy, from the byte `offset` on. This is the
-    /// snapshot at the start of the receiver's log (the cut).
+    /// Asks for the receiver's copy of the snapshot at the start of its log (the cut), from byte `offset` on. A node
+    /// sends this when its own snapshot is damaged.
     Cut {
         offset: u64,
     },
-    /// The leader tells a joining node which kinds of backups the cluster expects and does not have.
+    /// The leader reports to a joining node which kinds of backup are expected but missing.
     MissingBackups {
         continuous: bool,
         file: bool,
@@ -439,7 +444,8 @@ pub enum Response {
     /// The offset and the attempt of each granted message. `None` if the node has not applied the request, or has
     /// forgotten the result.
     Grants(Option<Vec<(u64, u64)>>),
-    /// After `Advance`, whether the leader has accepted it. After `Withdraw`, whether the leader still had the request.
+    /// In reply to `Advance`: whether the leader accepted the request. In reply to `Withdraw`: whether the leader still
+    /// had the `Advance` request.
     Advance(bool),
     Hello(Hello),
     History(HistoryReply),
@@ -467,9 +473,9 @@ pub struct DiskReport {
     pub spare_bytes: u64,
     /// The size of the log's files.
     pub log_bytes: u64,
-    /// The size of the log at which the disk is full.
+    /// The disk counts as full when `log_bytes` reaches this size.
     pub capacity_bytes: u64,
-    /// The reserved space that log cleaning may use for its copies without making the disk count as full.
+    /// How much reserved space log cleaning can fill with copied records before the disk counts as full.
     pub copy_bytes: u64,
     /// The index after the last entry of the log.
     pub end_index: u64,
@@ -512,7 +518,7 @@ impl Request {
 }
 
 impl Response {
-    /// Returns the kind of the RPC. A refusal has no kind, because it may answer any request.
+    /// Returns the kind of the RPC. Returns `None` for a refusal, because a refusal can answer a request of any kind.
     pub fn kind(&self) -> Option<RpcKind> {
         Some(match self {
             Self::Probe(_) => RpcKind::Probe,

@@ -121,7 +121,8 @@ impl Field {
 }
 
 impl GroupChanges {
-    /// Returns whether the change can make a group skip, repeat or reorder records. Any member may set the timeouts.
+    /// Returns whether the change requires the `manage` right, because it can make a group skip, repeat or reorder
+    /// records. Any member is allowed to set the timeouts.
     pub fn needs_manage(&self) -> bool {
         self.values().0.iter().any(|(field, _)| field.needs_manage)
     }

@@ -1,4 +1,5 @@
-//! The kinds of values that settings have: their ranges, their words in a command, and their bytes in the log.
+//! The value types of settings. Each type defines its valid range, its syntax in a command, and its encoding in the
+//! log.
 
 use std::ops::RangeInclusive;
 
@@ -25,27 +26,28 @@ pub enum Unit {
     Count,
 }
 
-/// The kind of a setting's value. Each variant names its type in Rust, and then its encoding.
+/// The kind of a setting's value. The comment on each variant states the Rust type, then the encoding.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `u64`; a varint.
     Number(Unit, RangeInclusive<u64>),
-    /// `Option<u64>`, from 1 up; a flag and perhaps a varint.
+    /// `Option<u64>`, at least 1; a flag, followed by a varint if the value is `Some`.
     Limit(Unit),
     /// `Vec<u64>` of milliseconds; a count and varints.
     Delays,
     /// `bool`; a flag.
     Flag,
-    /// An enum that has these words in JSON; the position of the word as a byte. So new words go to the end.
+    /// An enum whose JSON values are these words; the word's index as a byte. Append new words at the end, so that
+    /// stored indexes stay valid.
     Choice(&'static [&'static str]),
-    /// `String` of up to so many bytes; a length and the bytes.
+    /// `String` whose maximum length in bytes is this value; a length and the bytes.
     Text(usize),
     /// `Option<String>`, a pattern of keys; encoded like a text. In a change, the value `None` is written as
     /// [`ALL_KEYS`].
     Keys,
     /// [`Share`]; its thousandths as a varint.
     Share,
-    /// `Option<Rate>`; a flag and perhaps two varints. Its text is `count/time`.
+    /// `Option<Rate>`; a flag, followed by two varints if the value is `Some`. Its text form is `count/time`.
     Rate,
 }
 
@@ -167,7 +169,7 @@ impl Kind {
         })
     }
 
-    /// Converts a value from the form stored in the settings to the form used in a change.
+    /// Converts a stored value to its form in a change. Only `Keys` differs: null becomes `ALL_KEYS`.
     pub(super) fn to_change_form(&self, value: Value) -> Value {
         if *self == Self::Keys && value.is_null() {
             ALL_KEYS.into()

@@ -1,4 +1,4 @@
-//! The table of the settings in which one lane of a group differs from the others.
+//! The table of per-lane settings. They let one lane of a group differ from the other lanes.
 
 use super::{Field, Kind, RATE_ERROR, Rate, Unit, Values, table::settings};
 

@@ -1,11 +1,13 @@
-//! Makes the types of a table of settings.
+//! The macro that generates Rust types from a table of settings.
 //!
-//! A row is `name: type = default => { fields of its Field }`. After the type, `as` and another type say how a change
-//! names the value. After the default, `since` says which log format added the setting.
+//! A row is `name: type = default => { fields of its Field }`. If the value has another type in a change, write `as`
+//! and that type, as in `keys: Option<String> as String`. After the default, `since` states which log format added the
+//! setting.
 
 use super::{Field, TAGGED_FORMAT};
 
-/// Declares the struct of all settings, the struct of their changes, and perhaps an answer with further fields.
+/// Declares a struct with all settings and a struct for changes to them. With `answer`, also declares an answer struct
+/// with additional fields.
 macro_rules! settings {
     ($rows:tt $(#[$of_all:meta])* all $all:ident; $(#[$of_changes:meta])* changes $changes:ident;) => {
         settings!(@types $rows [$(#[$of_all])*] $all [$(#[$of_changes])*] $changes);
@@ -58,10 +60,10 @@ macro_rules! settings {
                 self.values(false)
             }
 
-            /// Returns these settings after a change.
+            /// Applies `changes` to these settings and returns the result.
             ///
             /// # Panics
-            /// If a value has the wrong type. Decoded and checked values have the right one.
+            /// If a value has the wrong type. This cannot happen for values that were decoded or checked.
             #[must_use]
             pub fn with(mut self, changes: &Values) -> Self {
                 for (field, value) in &changes.0 {

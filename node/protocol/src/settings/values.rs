@@ -79,7 +79,7 @@ impl Rate {
     }
 }
 
-/// What deletes the records of a topic that has settings.
+/// The retention policy of a topic that has its own settings. It decides when records are deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
     feature = "schema",

@@ -1,4 +1,4 @@
-//! What `wiber backup` tells the nodes, and what their status says about it.
+//! The reports that `wiber backup` sends to the nodes, and the backup section of a node's status.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub struct BackupAges {
 }
 
 impl BackupAges {
-    /// The age of a backup that is expected and does not exist.
+    /// The sentinel age (100 years) that a node reports for an expected backup that does not exist.
     pub const MISSING_MS: u64 = 100 * 365 * 86_400_000;
 }
 
@@ -32,8 +32,8 @@ pub enum BackupEvent {
     Stored {
         time_us: i64,
     },
-    /// A continuous backup has the log up to `index`, and will ask for the later entries. If `time_us` is `None`,
-    /// nothing can be restored from that backup yet.
+    /// A continuous backup has copied the log up to `index`, and will request the later entries. If `time_us` is
+    /// `None`, nothing can be restored from that backup yet.
     Follows {
         index: Option<u64>,
         time_us: Option<i64>,

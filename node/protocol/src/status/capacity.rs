@@ -60,7 +60,7 @@ pub struct LimitUse {
 }
 
 impl LimitsStatus {
-    /// Like [`Self::named`], for the fixed limits.
+    /// Returns the usage of each built-in limit with its field name. [`Self::named`] returns the configurable limits.
     pub fn fixed(self) -> impl Iterator<Item = (&'static str, LimitUse)> {
         let all = [
             ("sleeping_jobs", self.sleeping_jobs),
@@ -70,7 +70,7 @@ impl LimitsStatus {
         all.into_iter().filter_map(|(name, limit)| Some((name, limit?)))
     }
 
-    /// Returns each limit of `cluster.yaml` with the name of its field.
+    /// Returns the usage of each limit that `cluster.yaml` configures, with its field name.
     pub fn named(self) -> [(&'static str, LimitUse); 3] {
         [
             ("topics", self.topics),

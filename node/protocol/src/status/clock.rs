@@ -181,8 +181,8 @@ pub struct InjectedFault {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClockFault {
-    /// Sets the node's clock this far ahead of the machine's clock, in milliseconds. A negative value sets it behind.
-    /// The error from an earlier drift is removed.
+    /// Sets the node's clock this many milliseconds ahead of the machine's clock, or behind if negative. This discards
+    /// any error that an earlier drift has accumulated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skew_ms: Option<f64>,
     /// How much faster the node's clock runs than the machine's clock from now on, in parts per million.

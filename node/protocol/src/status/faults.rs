@@ -72,18 +72,20 @@ impl Fault {
         }
     }
 
-    /// Returns whether the two faults differ at most in their amount.
+    /// Returns whether this fault replaces `other`. It does if `kind`, `node` and `to` are equal, whatever the amounts.
     pub fn replaces(&self, other: &Self) -> bool {
         self.kind == other.kind && self.node == other.node && self.to == other.to
     }
 
-    /// Adds this fault to `faults`, or changes or removes it there.
+    /// Replaces the matching fault in `faults` with this one, or appends this one if none matches. An amount of 0 only
+    /// removes the matching fault.
     pub fn apply_to(self, faults: &mut Vec<Self>) {
         faults.retain(|known| !self.replaces(known));
         faults.extend((self.amount != 0).then_some(self));
     }
 
-    /// Refuses an amount beyond its limits, and a receiver that does not fit the kind.
+    /// Checks that `amount` is in range and that `to` is valid. A link fault needs another node in `to`, and any other
+    /// fault must omit `to`.
     pub fn check(&self) -> Result<(), String> {
         let (least, most) = self.kind.amounts().into_inner();
         if !(least..=most).contains(&self.amount) {
@@ -101,7 +103,8 @@ impl Fault {
     }
 }
 
-/// `wiber up` passes a random key to its gateway and nodes in this variable. With it, faults can be switched on later.
+/// The environment variable that carries a random key from `wiber up` to its gateway and nodes. The key allows
+/// switching on fault injection later.
 pub const FAULTS_KEY_VARIABLE: &str = "WIBER_FAULTS_KEY";
 
 /// The faults of a node that runs with `--allow-faults`.

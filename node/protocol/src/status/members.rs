@@ -1,7 +1,7 @@
-//! Finds the newest membership that any of several nodes reports, and decides which of these nodes belong to it.
+//! Finds the newest membership that any of several nodes reports, and decides which of these nodes are members.
 //!
-//! Nodes are told apart by their Raft ids and not by their names: a node that was started with another data folder has
-//! a member's name, but it is not that member.
+//! Nodes are identified by Raft id, not by name. A node that restarts with another data folder keeps the member's name,
+//! but it is no longer that member.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Returns false if the node runs but does not count: it is not a member, or it is out of service.
+    /// Returns false if the node is running but is not a member or is out of service.
     pub fn takes_part(self) -> bool {
         !matches!(self, Self::OutOfService | Self::NotMember)
     }
@@ -102,10 +102,10 @@ impl MemberList {
         }
     }
 
-    /// Returns whether a running node asks to replace the member that has the same name.
+    /// Returns whether a running node is asking to join in place of the member with the same name.
     ///
-    /// Two kinds of nodes never ask, and are ruled out: a node of the first release, recognised by its empty list of
-    /// members, and a node of another cluster, recognised by having a leader.
+    /// Returns false for two kinds of node that never ask. A node of the first release reports an empty member list. A
+    /// node of another cluster already has a leader.
     pub fn asks_to_join(&self, status: &NodeStatus) -> bool {
         self.standing(status) == Standing::NotMember
             && self.has_name(&status.id)

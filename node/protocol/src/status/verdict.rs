@@ -1,9 +1,9 @@
-//! Decides whether the cluster can store a message now, and which nodes may still fail. The dashboard, `wiber status` and
-//! the metrics all show this verdict.
+//! Decides whether the cluster can store a message now, and which node failures it would survive. The dashboard, `wiber
+//! status` and the metrics all show this verdict.
 //!
-//! [`Quorum::of`] reduces the nodes' statuses to the facts that matter: which members work, and which reach each other.
-//! [`Quorum::verdict`] judges these facts, and tries each combination of further failures. A forecast changes the facts
-//! first, for example with [`Quorum::without`].
+//! [`Quorum::of`] reduces the nodes' statuses to two facts: which members work, and which members reach each other.
+//! [`Quorum::verdict`] evaluates that state, and then tries each combination of further failures. To forecast the
+//! effect of an action, modify the quorum first, for example with [`Quorum::without`].
 
 mod observe;
 #[cfg(test)]
@@ -11,7 +11,7 @@ mod tests;
 
 use serde::Serialize;
 
-/// [`Verdict::may_fail`] is at most this large, because the number of combinations grows exponentially.
+/// The upper limit of [`Verdict::may_fail`]. The number of failure combinations to try grows exponentially with it.
 const MAX_FAILURES: usize = 4;
 
 /// Whether a message can be stored now.
@@ -20,7 +20,8 @@ const MAX_FAILURES: usize = 4;
 pub enum Outlook {
     /// A leader commits messages.
     Stores,
-    /// The leader's majority needs a follower that is far behind. Messages wait until that follower has caught up.
+    /// The leader has a majority only with a follower that lags far behind. Messages wait until that follower has
+    /// caught up.
     CatchingUp,
     /// A majority answers, but no majority has disk space.
     DiskFull,
@@ -31,7 +32,7 @@ pub enum Outlook {
     /// No node can gather a majority.
     #[default]
     NoMajority,
-    /// Followers hear a leader whose own status is missing.
+    /// Followers receive messages from a leader, but that leader's own status is unavailable.
     Unknown,
 }
 
@@ -46,7 +47,7 @@ impl Outlook {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trouble {
-    /// The node repairs its log at its start, and takes no part until then.
+    /// The node is repairing its log at startup. It does not participate until the repair is done.
     Repairing,
     /// The node takes no part until its disk answers again.
     DiskHangs,
@@ -56,9 +57,9 @@ pub enum Trouble {
     DiskFull,
     /// The node runs, but the leader gets no answers from it.
     CutOff,
-    /// The node lacks so many entries that a commit would wait noticeably for it.
+    /// The node lags so far behind that a commit that depends on it would be noticeably delayed.
     Behind,
-    /// The node may have lost the end of its log. It stores messages, but may refuse its vote unless all voters are
+    /// The node might have lost the end of its log. It stores messages, but it can refuse to vote unless all voters are
     /// present.
     TailInDoubt,
     /// The node needs another node's copy of some entries, so it cannot replace the leader.
@@ -100,14 +101,14 @@ impl Voter {
     }
 }
 
-/// Whether the cluster can store a message now, and what may still fail.
+/// Whether the cluster can store a message now, and which failures it would survive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     pub outlook: Outlook,
     /// The leader of the newest term, even if no majority answers it.
     pub leader: Option<String>,
-    /// The number of voters that may fail, in any combination, while the others still store messages, if necessary after an
-    /// election.
+    /// How many more voter failures the cluster tolerates. Whichever voters fail, the rest can still store messages, if
+    /// necessary after an election.
     pub may_fail: usize,
     /// The voters whose failure alone would stop the cluster. Empty if it has stopped already.
     pub needed: Vec<String>,
@@ -120,7 +121,8 @@ pub struct Verdict {
     pub candidates: Vec<String>,
 }
 
-/// The facts from which a [`Verdict`] is computed. Members are identified by their index in `members`.
+/// The health of the members and of the links between them: the input of a [`Verdict`]. Members are identified by their
+/// index in `members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     members: Vec<QuorumMember>,
@@ -149,12 +151,12 @@ enum Leadership {
     Lapsed,
     /// The leader refuses messages because its followers have no disk space.
     FollowersFull,
-    /// Only the followers report this leader.
+    /// The followers name this leader, but its own status is unavailable.
     Hearsay,
 }
 
-/// These three lists hold the troubles that keep a member from answering, from storing messages, and from storing them
-/// without delay.
+/// The troubles that stop a member from answering. The next two lists are the troubles that stop it from storing
+/// messages, and from storing messages without delay.
 const PREVENTS_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
 const PREVENTS_WRITE: &[Trouble] = &[
     Trouble::Repairing,
@@ -171,7 +173,7 @@ const PREVENTS_PROMPT_WRITE: &[Trouble] = &[
 ];
 
 impl Quorum {
-    /// Decides from these facts whether the cluster can store a message, and which nodes may still fail.
+    /// Decides whether the cluster can store a message, and which node failures it would survive.
     pub fn verdict(&self) -> Verdict {
         let names = |keep: &dyn Fn(usize) -> bool| -> Vec<String> {
             let kept = self.voters().filter(|at| keep(*at));
@@ -200,7 +202,7 @@ impl Quorum {
         }
     }
 
-    /// Returns the facts after the node `id` has failed.
+    /// Returns the quorum as it would be if node `id` failed.
     #[must_use]
     pub fn without(&self, id: &str) -> Self {
         let mut after = self.clone();
@@ -210,7 +212,7 @@ impl Quorum {
         after
     }
 
-    /// Returns the facts after the node `id` has started, if it then reaches all others.
+    /// Returns the quorum as it would be if node `id` started and reached all other nodes.
     #[must_use]
     pub fn with(&self, id: &str) -> Self {
         let mut after = self.clone();
@@ -221,7 +223,7 @@ impl Quorum {
         after
     }
 
-    /// Returns the facts after the member `id` was removed from the cluster.
+    /// Returns the quorum as it would be if member `id` were removed from the cluster.
     #[must_use]
     pub fn after_removal(&self, id: &str) -> Self {
         let mut after = self.without(id);
@@ -231,8 +233,8 @@ impl Quorum {
         after
     }
 
-    /// Returns the facts for a hypothetical situation: `is_up` says which nodes run, and `passes` says whether packets get
-    /// from one node to another. Disks and logs stay as they are.
+    /// Returns the quorum for a hypothetical situation. `is_up` decides which nodes run, and `passes` decides whether
+    /// packets from one node reach another. The state of disks and logs is unchanged.
     #[must_use]
     pub fn supposing(&self, is_up: &dyn Fn(&str) -> bool, passes: &dyn Fn(&str, &str) -> bool) -> Self {
         let mut after = self.clone();
@@ -329,8 +331,8 @@ impl Quorum {
         helps(leader) && self.voter_sets.iter().all(has_majority)
     }
 
-    /// Returns whether the voter `at` can win an election. A node that may have lost the end of its log counts as a
-    /// vote only if all voters answer.
+    /// Returns whether the voter `at` can win an election. The vote of a node with `Trouble::TailInDoubt` counts only
+    /// if all voters answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
         const PREVENTS_VOTE: &[Trouble] = &[
             Trouble::Repairing,
@@ -358,7 +360,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether the cluster survives any `more` failures beyond `failed`, which is sorted.
+    /// Returns whether the cluster survives every combination of `more` failures in addition to `failed`. `failed` must
+    /// be sorted.
     fn survives_more_failures(&self, more: usize, failed: &mut Vec<usize>) -> bool {
         if more == 0 {
             return self.survives_failures(failed);

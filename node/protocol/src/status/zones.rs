@@ -1,4 +1,4 @@
-//! The rules of the time zones by which a node plans schedules.
+//! The time zone rules that a node uses to plan schedules.
 
 use serde::{Deserialize, Serialize};
 

@@ -138,8 +138,9 @@ impl Wire for StreamDefinition {
 }
 
 impl ConsumerDefinition {
-    /// Writes the definition for a log in this format. Before [`TAGGED_FORMAT`], the settings have fixed places between the
-    /// other fields. From then on these places are empty, and the last flag announces the tagged settings at the end.
+    /// Writes the definition for log format `format`. Before [`TAGGED_FORMAT`], each setting has a fixed position among
+    /// the other fields. From that format on, those positions are empty, and the last flag signals that tagged settings
+    /// follow at the end.
     pub fn put_for(&self, out: &mut BytesMut, format: u32) {
         let is_tagged = format >= TAGGED_FORMAT;
         let timeouts: Vec<_> = self.ack_timeouts_ms().skip(is_tagged.into()).collect();

@@ -1,7 +1,8 @@
-//! Copying a stream from `nats-server`: what `wiber import --from` asks of a node, and what the node writes to the log.
+//! Imports a stream from `nats-server`. Defines the requests that `wiber import --from` sends to a node, and the
+//! records that the node writes to the log.
 //!
-//! A *pass* makes the copy equal to its source as of one moment. The copy has the source's sequences, so it can be continued
-//! only while nothing else has stored a message in it. All of this needs log format 4.
+//! A *pass* makes the copy equal to the source at one point in time. The copy keeps the source's sequence numbers. So a
+//! later pass can continue the copy only if nothing else has stored a message in it. Importing needs log format 4.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,16 +19,17 @@ pub const IMPORT_FORMAT: u32 = 4;
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The highest sequence of a stream. JavaScript counts exactly only up to 2^53.
 pub const MAX_SEQUENCE: u64 = 1 << 52;
-/// Maximum number of unacknowledged messages that an imported consumer keeps. It delivers the later ones as if they
-/// were new.
+/// Maximum number of unacknowledged messages that an imported consumer tracks. Messages beyond this limit are delivered
+/// as if they were new.
 pub const MAX_UNACKNOWLEDGED: usize = 65_536;
 
-/// What an imported record stands for.
+/// The kind of an imported record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Imported {
     /// A copied message. `age_ms` is how old the message was when it was imported.
     Message { age_ms: u64 },
-    /// A deleted message. It uses up an offset, because a topic's records in one entry have consecutive offsets.
+    /// A placeholder for a message that the source has deleted. It fills the offset, because a topic's records in one
+    /// log entry must have consecutive offsets.
     Gap,
 }
 
@@ -35,8 +37,8 @@ pub enum Imported {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ImportOp {
-    /// Begins an import pass. The stream must either be a copy of the same source, identified by its creation time, or
-    /// never have had a message.
+    /// Begins an import pass. The stream must be a copy of the same source, or must never have stored a message.
+    /// `created_us`, the source's creation time, identifies the source.
     Begin {
         created_us: i64,
     },
@@ -54,7 +56,7 @@ pub enum ImportOp {
         definition: ConsumerDefinition,
         position: Position,
     },
-    /// Ends an import pass. The source had its last message at this time.
+    /// Ends an import pass. `last_us` is the time of the source's last message.
     End {
         last_us: Option<i64>,
     },
@@ -100,11 +102,12 @@ pub enum Step {
     Discard,
     /// Creates the stream unless it exists, and begins the pass.
     Begin { config: String },
-    /// Deletes the messages in these ranges of sequences. Both ends belong to a range.
+    /// Deletes the messages in these inclusive ranges of sequence numbers.
     Delete { ranges: Vec<(u64, u64)> },
-    /// Gives the stream the source's present configuration.
+    /// Applies the source's current configuration to the stream.
     Configure { config: String },
-    /// Stores the messages that the copy lacks. The source has no others between `after` and `last`.
+    /// Stores the messages that the copy lacks. `messages` contains all of the source's messages between `after` and
+    /// `last`.
     Append {
         after: u64,
         messages: Vec<Message>,
@@ -148,7 +151,8 @@ pub struct Answer {
     pub can_continue: bool,
     pub max_message_bytes: u64,
     pub remarks: Vec<String>,
-    /// The last entry that the node has applied, for [`crate::revocation::HEADER_CONNECTION`]. Older nodes name none.
+    /// The index of the last entry that the node has applied. The client uses it in
+    /// [`crate::revocation::HEADER_CONNECTION`]. `None` from older nodes.
     pub applied_index: Option<u64>,
 }
 

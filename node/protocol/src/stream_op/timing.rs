@@ -5,11 +5,11 @@ use crate::codec::Compact;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     pub life: Life,
-    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. Without `fulfils`, this
-    /// message is itself the schedule. With `fulfils`, this message is a run of a schedule, and this is the time of
-    /// that schedule's next run.
+    /// The cluster time when a schedule is due, in microseconds since the Unix epoch. If `fulfils` is `None`, this
+    /// message defines the schedule. If `fulfils` is set, this message is a run of a schedule, and `due_us` is the time
+    /// of the next run.
     pub due_us: Option<i64>,
-    /// The subject of a schedule that is deleted when this message is stored.
+    /// Storing this message deletes the schedule on this subject.
     pub ends_schedule: Option<String>,
     pub fulfils: Option<Fulfilment>,
 }
@@ -36,14 +36,14 @@ pub enum LeaderTaskKind {
     Advisory,
 }
 
-/// Identifies the leader task (a scheduled message, marker or advisory) that a message carries out. The message is
-/// refused unless its stream still has that task.
+/// Identifies the leader task (a scheduled message, marker or advisory) that this message completes. The message is
+/// refused if the task is no longer pending in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
     pub kind: LeaderTaskKind,
     /// For a schedule, its offset. For any other task, the same as `serial`.
     pub number: u64,
-    /// A number that no other leader task ever has.
+    /// The task's unique number. It is never reused for another leader task.
     pub serial: u64,
 }
 

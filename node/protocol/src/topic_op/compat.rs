@@ -1,5 +1,5 @@
-//! The types of topic settings that programs construct and match, and that therefore cannot gain fields or variants. They
-//! are views of [`TopicPolicy`] and [`TopicAction`].
+//! Frozen types for topic settings. Programs construct and match these types, so adding a field or a variant would
+//! break them. The types are views of [`TopicPolicy`] and [`TopicAction`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -37,7 +37,7 @@ pub enum Setting {
     Description(String),
 }
 
-/// A change to a topic that names only the settings of [`TopicSettings`]. See [`TopicAction`] for all.
+/// A change to a topic, limited to the settings in [`TopicSettings`]. [`TopicAction`] supports every setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicOp {
     /// Creates the topic. A topic that was deleted recently continues after its old offsets, unless `from_one` is set.

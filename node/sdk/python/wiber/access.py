@@ -40,7 +40,7 @@ class Access:
             self._set_password(password or os.environ.get("WIBER_PASSWORD", ""))
 
     async def open(self, address: str) -> Connection:
-        """Connects with the current CA. The current password stays in use until a node refuses it."""
+        """Reloads the CA and connects. Keeps using the loaded password until a node refuses it."""
         _read_again(self._ca_file, self._set_ca)
         login = self._login
         try:
@@ -69,8 +69,8 @@ def _read(file: Path) -> str:
 
 def _read_again(file: Path | None, use: Callable[[str], None]) -> None:
     try:
-        # Reload only a regular file, because a pipe can be read only once. Ignore an empty file: it may be in the
-        # middle of a write, and an empty CA would select the system's CAs.
+        # Reload only a regular file, because a pipe can be read only once. Ignore an empty file: another process might
+        # be rewriting it, and an empty CA would select the system's CAs.
         if file and file.is_file() and (text := _read(file)):
             use(text)
     except (OSError, ValueError, TypeError) as error:

@@ -54,7 +54,7 @@ class Running:
 
 
 class Caller:
-    """Calls the handlers and hooks of one worker. It is made in the thread that starts the worker."""
+    """Calls the handlers and hooks of one worker. The thread that starts the worker creates this object."""
 
     def __init__(
         self,
@@ -68,9 +68,9 @@ class Caller:
         self.home = worker.queue.client._identity
 
     def fresh_context(self, job: Job, is_async: bool = False) -> Context:
-        """Returns the context in which an attempt runs. It follows Python's usual rules: a plain handler (a thread)
-        begins with no context variables, and an `async` handler (a task) with a copy of the starting code's
-        variables.
+        """Returns a new context for an attempt, following Python's usual rules. A plain handler runs in a thread
+        and starts with no context variables. An `async` handler runs in a task and starts with a copy of the
+        variables of the code that started the worker.
         """
         context = self._context.copy() if is_async else Context()
         context.run(CURRENT.set, job)
@@ -171,8 +171,8 @@ class _Attempt(Running):
                 return value
 
     def _leave(self, error: BaseException | None) -> None:
-        """Raises the job's `Sleeping` for the middleware and the span, even if the handler has swallowed or wrapped
-        it.
+        """Raises the job's `Sleeping` again if the handler swallowed or wrapped it, so that the middleware and the
+        span see it.
         """
         self.context, passage = copy_context(), self._job._passage
         if passage and (outcome := passage.outcome(error)) is not error:

@@ -1,4 +1,4 @@
-"""Collects the messages of a finish or a step, and refuses the one that would overfill their commit."""
+"""Collects the messages of a finish or a step. Refuses a message that would exceed the size limits of their commit."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Turns the call of a task into a job's data and back.
+"""Converts a task call to job data and back.
 
-The data has the arguments by name. A header has the *notes*, if there are any: facts about the values that JSON
-cannot express, and for a decorated function, which arguments were passed as keywords.
+The data maps argument names to values. Any *notes* are sent in a header. Notes record the details of the values
+that JSON cannot express. For a decorated function, they also record which arguments were passed as keywords.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[s
 def spread(
     signature: inspect.Signature, arguments: dict[str, Any], keywords: list[str] | None
 ) -> tuple[list[Any], dict[str, Any]]:
-    """Returns `args` and `kwargs` as the producer has written them, as far as this version's signature allows it."""
+    """Rebuilds `args` and `kwargs` as the producer passed them, as far as the task's current signature allows."""
     if keywords is None:
         bound = inspect.BoundArguments(signature, arguments)
         bound.apply_defaults()

@@ -30,8 +30,8 @@ _PR_SET_PDEATHSIG = 1
 
 
 def end_with_parent(parent: int, number: int) -> None:
-    """On Linux, has the kernel send the signal `number` when the parent ends. That works even if the interpreter is
-    blocked.
+    """On Linux, asks the kernel to send signal `number` to this process when the parent exits. This works even if
+    the interpreter is blocked.
     """
     if sys.platform == "linux":
         try:
@@ -105,8 +105,8 @@ async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> No
         if job._passage and isinstance(job._passage.exit, Sleeping):
             ended = Ended(error=Sleeping())
         elif ended.error is not None:
-            # If the job was stopped, do not report its error here, but leave that to the parent. The parent kills a
-            # child that takes too long after the stop signal, which could interrupt the report.
+            # If the job was stopped, let the parent report its error. The parent kills a child that takes too long
+            # after the stop signal, so a report from here could be interrupted.
             ended = Ended(error=job.stopped or await report(caller, job, ended))
         if job._finish:
             job._finish.messages = list(map(_portable, job._finish.messages))

@@ -25,7 +25,7 @@ RESULT_LOADERS: dict[tuple[str | None, str | None], Callable[[Any, str | None], 
 if TYPE_CHECKING:
 
     class TaskMessage(Message, Generic[T_co]):
-        """Tells a type checker the result of a task's job."""
+        """A `Message` whose type parameter declares the task's result type for type checkers."""
 
 
 class Child(Generic[T_co]):
@@ -62,8 +62,8 @@ class Child(Generic[T_co]):
         return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
-        """Returns the child's fields for the error that its parent raises. That error shows the first line of the
-        child's error as the cause, so `error` is reduced to the line that names the cause.
+        """Returns the child's fields for building the parent's exception. The exception shows only the first line
+        of the child's error, so `error` is reduced to the line that names the cause.
         """
         if self.state == "dead":
             # `lines` is the fallback for a node that is too old to report `error_cause`. Without an error, use a
@@ -79,7 +79,9 @@ class Child(Generic[T_co]):
 
 
 class Children(Generic[T_co]):
-    """Counts the children of a join by their ends. `for` and `async for` give each `Child`, in the parent's order."""
+    """The children of a join, with a count for each final state. Iterate with `for` or `async for` to get each
+    `Child`, in the order that the parent listed them.
+    """
 
     def __init__(
         self, counts: Mapping[str, int], read: Callable[[int], Coroutine[Any, Any, Any]], awaited_in: str | None = None

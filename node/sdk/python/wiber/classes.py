@@ -46,8 +46,8 @@ def _family(kind: Any) -> Iterator[type]:
 
 
 def _facts(value: Any, read: Any) -> dict[str, Any]:
-    """Returns a tree of the facts about `value` that pydantic loses in JSON. The keys of nested parts start with a
-    slash.
+    """Returns a tree of the details of `value` that pydantic's JSON loses, such as unset fields and time zones. The
+    keys of nested parts start with a slash.
     """
     tree: dict[str, Any] = {}
     for path, own, how in changes(value, read):
@@ -148,8 +148,8 @@ _of_subclass = functools.lru_cache(maxsize=1024)(of_pydantic)
 
 
 def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[str]) -> Codec:
-    """Returns the codec of a dataclass or a `NamedTuple`. The fields in `later` are no parameters of its
-    constructor, and are assigned after the construction.
+    """Returns the codec of a dataclass or a `NamedTuple`. The fields in `later` are not constructor parameters, so
+    they are assigned after construction.
     """
     is_tuple, source = issubclass(kind, tuple), getattr(kind.__init__, "__code__", None)
     may_convert = not is_tuple and (
@@ -172,8 +172,8 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         return assign(kind(**values), rest)
 
     def trial(values: dict[str, Any]) -> tuple[Any, bool]:
-        """Calls the constructor with copies of `values`. Returns the new object, or `None` if the constructor
-        raises, and whether the object's fields still equal `values`.
+        """Calls the constructor with copies of `values`, and returns a pair. The first item is the new object, or
+        `None` if the constructor raised. The second is whether the object's fields still equal `values`.
         """
         try:
             value = construct({name: of if type(of) in SCALARS else copy.deepcopy(of) for name, of in values.items()})
@@ -187,8 +187,8 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         again, has_kept = trial(values) if may_convert else (None, True)
         if not has_kept:
             note("built", True, of_whole=True)
-            # The constructor changes its arguments, so the worker's call would convert them a second time and derive
-            # other attributes from them. Send the original derived attributes as a note.
+            # The constructor converts its arguments. The worker would convert them a second time, so attributes that
+            # are derived from them could come out differently. Send the original values of those attributes as a note.
             derived = {
                 name: of
                 for name, of in getattr(value, "__dict__", {}).items()

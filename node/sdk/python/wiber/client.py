@@ -230,6 +230,8 @@ _defaults: dict[Secret, Client] = {}
 
 
 def default_client() -> Client:
-    """Returns the client for the current environment variables. A queue without a client uses it."""
+    """Returns the client that the current environment variables configure. It is the default for queues without
+    their own client.
+    """
     values = Secret(os.fsencode("\0".join(os.environ.get(name, "") for name in VARIABLES)))
     return _defaults.get(values) or _defaults.setdefault(values, Client())

@@ -1,12 +1,12 @@
-"""Connects to the nodes of one cluster, and of no other, and retries a command until it gets a definite answer.
+"""Connects to the nodes of exactly one cluster, and retries each command until it gets a definite answer.
 
-A node of another cluster can take the address of a stopped node. But after a restore, the same addresses rightly
-lead to a new cluster. So the client changes its cluster only if a majority of the addresses, or of the last
-known members, leads to the new one.
+An address can start to lead to a different cluster for two reasons. A foreign node has taken over the address of
+a stopped node, and the client must ignore it. Or the cluster was restored, and the client must follow. So the
+client switches only if a majority of the addresses, or of the last known members, leads to the new cluster.
 
-A frozen node may execute its copy of a command long after another node has executed the retry. So a connection
-on which a change got no answer counts as *lost*. Before the next change, the client *revokes* it: the cluster
-then refuses all commands from that connection.
+A frozen node can execute a command long after another node has executed the retry. So if a change gets no
+answer, its connection counts as *lost*. Before the next change, the client *revokes* the lost connection: the
+cluster then refuses all commands from it.
 """
 
 from __future__ import annotations
@@ -82,7 +82,9 @@ class Cluster:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether, for a long time, only a different cluster has answered, and the client may not switch to it."""
+        """Whether only a different cluster has answered for `_STRANDED_SECONDS`, and the client is not allowed to
+        switch to it.
+        """
         return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
     async def has_records(self, asks_again: bool = False) -> bool:
@@ -113,18 +115,18 @@ class Cluster:
         older: Callable[[], Request | None] | None = None,
         fails_at: str | None = None,
     ) -> Answer:
-        """Sends commands that are safe to repeat. First declares the queues that they need.
+        """Declares the queues in `needs`, then sends commands that are safe to repeat.
 
-        If the commands are given as a function, it is called with the id of the cluster that gets them.
+        If `commands` is a function, it is called with the id of the receiving cluster.
 
-        - `changes`: the commands change something, so an attempt without an answer may still take effect.
-        - `final`: the refusals that prove that such an unanswered attempt has had no effect.
-        - `reads`: the commands change nothing, although other commands with their verb do.
-        - `cluster`: the commands go only to the cluster with this id.
+        - `changes`: the commands change something, so an unanswered attempt can still take effect.
+        - `final`: the refusals that prove that an earlier unanswered attempt had no effect.
+        - `reads`: treats the commands as reads, so that a failure does not revoke the connection.
+        - `cluster`: the commands are sent only to the cluster with this id.
         - `stores`: the commands add jobs to the needed queues, so a deleted queue is declared again.
-        - `older`: returns the request for a cluster before log format 5. If there is no such form, the request
-          fails on that cluster.
-        - `fails_at`: a node's failure with this text raises `Unavailable` at once.
+        - `older`: returns the equivalent request for a cluster before log format 5. If it returns `None`, the
+          request fails on that cluster.
+        - `fails_at`: if a node's failure contains this text, raises `Unavailable` without a retry.
         """
         is_open, may_declare_again = False, stores
         is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
@@ -178,8 +180,9 @@ class Cluster:
         return link
 
     async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
-        """Returns the request for a cluster before log format 5. Returns `None` if the request has no such form,
-        but the cluster has switched to format 5 meanwhile.
+        """Returns the request that `older` builds for a cluster before log format 5. If `older` returns nothing,
+        checks the cluster's format again. Then returns `None` if the cluster has switched to format 5, and
+        otherwise raises.
         """
         if not (request := older()):
             await self._ask_format(link)
@@ -192,7 +195,7 @@ class Cluster:
         self.is_older = not link.has_records
 
     def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
-        """Marks the connection for revocation if the change that has failed on it may still take effect."""
+        """Marks the connection for revocation if the failed change could still take effect."""
         if failure.may_be_done and connection.name:
             self._lost.add(connection.name)
 
@@ -271,16 +274,16 @@ class Cluster:
         return connection
 
     async def _leader_beside(self, connection: Connection) -> str | None:
-        """Returns the leader's address, if the leader is another of the given nodes and has not just failed.
-        Connecting to the leader saves each change a hop.
+        """Returns the leader's address if the client should reconnect there: the leader is a different node among
+        the configured addresses, and has not just failed. A direct connection saves one hop per change.
         """
         answer = await connection.ask_if_known(b"LEADER\n") if len(self._given) > 1 else None
         leader = answer.document if answer else None
         return leader if leader in self._given and leader != self._avoided else None
 
     async def open_for_waits(self) -> Connection:
-        """Like `open`, and also learns the other members, which a client that only waits for results needs for a
-        failover.
+        """Like `open`, but first discovers the other members. Otherwise a client that only waits for results could
+        not fail over to them.
         """
         await self._shared_link()
         return await self.open()
@@ -364,8 +367,8 @@ class Cluster:
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
             # Also switch if a majority of the last known members leads to one new cluster. The vote above counts all
-            # addresses, including those of former members, which never answer and could prevent the switch to a
-            # restored cluster.
+            # addresses, including those of former members. Former members never answer, so that vote alone could block
+            # the switch to a restored cluster.
             moved = [vote for vote in votes if vote.address in self._members]
             if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
                 self._change_to(moved[0])

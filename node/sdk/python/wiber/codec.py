@@ -1,8 +1,8 @@
-"""What all codecs share: their errors, their notes, and the check that a value arrives as it was sent.
+"""Code that all codecs share: errors, notes, and the check that a value survives the round trip.
 
-JSON cannot express some facts about a value, such as which fields of a model are unset. These facts cannot be
-added to the JSON, because other languages read it, and a join recognizes its children by it. So they travel
-beside the JSON, as *notes*. Older readers ignore them.
+JSON cannot express some details of a value, such as which fields of a model are unset. We cannot add these
+details to the JSON, because other languages read it and a join identifies its children by it. So the details are
+sent separately, as *notes*. Older readers ignore the notes.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Notes:
             _NOTES.reset(token)
 
     def packed(self) -> str:
-        """Returns a text that fits into a header and into a content type."""
+        """Encodes the notes as a text that is valid in a header and in a content type."""
         if not self.found:
             return ""
         if len(text := _JSON.encode(self.found).encode()) > _PLAIN_BYTES:
@@ -92,7 +92,7 @@ class Notes:
         return base64.urlsafe_b64encode(text).decode().rstrip("=")
 
     def adopt(self) -> None:
-        """Keeps the notes of a trial dump, by adding them to the notes of the part that is being dumped."""
+        """Merges these notes, from a trial dump, into the notes of the enclosing dump, under its current path."""
         if outer := _NOTES.get():
             outer.found.update({outer.path + key if ":" in key else key: fact for key, fact in self.found.items()})
             outer.is_doubtful |= self.is_doubtful
@@ -116,7 +116,9 @@ def doubt(is_doubtful: bool = True) -> None:
 
 
 def part(place: str | int, convert: Convert, value: Any, key: str | None = None) -> Any:
-    """Converts a part of a value. Errors name its `place`, and not its `key` in a `dict`, which may be secret."""
+    """Converts one part of a value. An error names the part by `place`. It never shows the `dict` key `key`, which
+    could be secret.
+    """
     if AS_IS.get(type(value)) is convert:
         return value
     if notes := _NOTES.get():
@@ -199,7 +201,9 @@ def _cached_properties(kind: type) -> list[str]:
 
 
 def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -> Iterator[tuple[str, Any, str]]:
-    """Yields each part that has not arrived as it was sent: its path, the part, and how it has changed."""
+    """Yields each part that differs between `sent` and `read`: its path, the sent part, and a description of the
+    change.
+    """
     if sent is read or id(sent) in above:
         return
     if (kind := type(sent)) is not type(read):
@@ -226,8 +230,8 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
 
 
 def change_of(sent: Any, read: Any) -> str | None:
-    """Describes one difference between `sent` and `read`. Prefers a changed value to a change in which fields are
-    unset, because the latter can be a mere consequence of the former.
+    """Describes one difference between `sent` and `read`. Prefers to report a changed value over a change in the
+    set of unset fields, because a changed value can cause that change too.
     """
     found = min(changes(sent, read), key=lambda change: change[2] == ALL_SET, default=None)
     # Leave out list positions, so that the same warning is not repeated for each item.
@@ -247,7 +251,9 @@ def unpacked(text: str) -> Notes:
 
 
 def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> tuple[Any, str]:
-    """Returns the JSON and the packed notes. Warns if the value arrives changed in spite of them."""
+    """Returns the JSON and the packed notes. Warns if the value would not survive the round trip, even with the
+    notes.
+    """
     sent = notes.run(codec.dump, value)
     if len(packed := notes.packed()) > room:
         notes.found = {key: fact for key, fact in notes.found.items() if ":" not in key}

@@ -1,4 +1,4 @@
-"""The options and the work of `python -m wiber work`, which the commands of frameworks share."""
+"""The options and the implementation of `python -m wiber work`. The commands of frameworks reuse both."""
 
 from __future__ import annotations
 
@@ -107,7 +107,9 @@ def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
 
 
 def _bound_exit(status: int) -> None:
-    """Limits how long the exit may take, because Python waits for the program's own threads and exit functions."""
+    """Forces the process to exit `_EXIT_SECONDS` after shutdown begins. Otherwise Python would wait indefinitely
+    for the program's own threads and exit functions.
+    """
     is_exiting = threading.Event()
 
     def end_soon() -> None:
@@ -126,10 +128,11 @@ def _bound_exit(status: int) -> None:
 
 
 def work(options: Mapping[str, Any], load: Load) -> None:
-    """Runs workers by the options of `add_options`, until SIGTERM or Ctrl-C. The process should end after it.
+    """Runs workers until SIGTERM or Ctrl-C. `options` holds the values of the options from `add_options`. The
+    process should exit when this function returns.
 
-    `load` sets the program up, and returns its workers. Each child process calls it, too, so it must be a function of
-    an importable module, or a `functools.partial` of one.
+    `load` sets up the program and returns its workers. Each child process also calls `load`, so it must be a
+    function in an importable module, or a `functools.partial` of such a function.
     """
     size, max_jobs, max_bytes = map(options.get, ("processes", "max_jobs_per_process", "max_memory_per_process"))
     if not size and (max_jobs or max_bytes):
@@ -171,7 +174,9 @@ def _imported(module: str) -> object:
 
 
 def load_modules(names: Sequence[str]) -> list[Worker]:
-    """Imports `app` or `app.py` for all workers, and `app:mails` for one worker or the tasks of one queue."""
+    """Imports modules and returns their workers. `app` or `app.py` selects all workers of the module. `app:mails`
+    selects one worker, or the tasks of one queue.
+    """
     workers, places = list[Worker](), set[object]()
     for name in names:
         module, _, attribute = name.partition(":")

@@ -1,7 +1,7 @@
-"""Jobs on a cluster before log format 5, whose nodes know only offsets.
+"""Jobs on a cluster before log format 5, where nodes identify jobs only by offset.
 
-There a job is a published message, its result is a record of `results.<queue>`, a wait polls, and all queues share the
-names of schedules.
+On these clusters a job is a published message, and its result is a record in `results.<queue>`. Waiting for a
+result uses polling. Schedule names are global, not per queue.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Finish:
         return published(line(verb, self._job.topic, GROUP, receipt=receipt), messages)
 
     def drops_result(self, error: Exception) -> bool:
-        """Gives up the result if it may be the cause of a refusal. Returns whether it has done so."""
+        """Drops the result if it could have caused the refusal `error`. Returns whether it was dropped."""
         if not (self._result and isinstance(error, Refused)):
             return False
         if error.code in ("too_large", "usage") and _RESULT_ERROR not in self._result.headers:
@@ -74,13 +74,15 @@ class Finish:
 
 
 def failure(queue: str, receipt: str, text: str, rejects: bool, delay_ms: int | None) -> Request:
-    """Returns the older form of a `FAIL`. The cluster keeps the last 1,024 bytes, where a traceback has its cause."""
+    """Returns the `NACK` or `REJECT` that replaces `FAIL` on an older cluster. The cluster keeps the last 1,024
+    bytes of the error, because a traceback ends with the cause.
+    """
     error = escaped(text[-1024:], "an error")
     return line("REJECT" if rejects else "NACK", queue, GROUP, receipt=receipt, delay=delay_ms, error=error), 1
 
 
 async def look(cluster: Cluster, job: JobRef) -> JobFields:
-    """Returns the job as the queue lists it, or nothing."""
+    """Returns the job's fields from the queue's listing. Returns no fields if the job is unknown."""
     before = None
     while True:
         while job.offset is None or job.cluster != cluster.id:

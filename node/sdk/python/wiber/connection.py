@@ -34,7 +34,7 @@ _HINTS = {
 
 
 class NodeFailed(Exception):
-    """This node has not served a command, but another one may."""
+    """This node failed to serve a command. A retry on another node can succeed."""
 
     def __init__(self, text: str, may_be_done: bool = False) -> None:
         super().__init__(text)
@@ -43,7 +43,7 @@ class NodeFailed(Exception):
 
 @dataclass
 class Answer:
-    """The final lines of some commands, and the records before them."""
+    """The reply to one or more commands: each command's final line, and the records that came before those lines."""
 
     lines: list[str] = field(default_factory=list)
     records: list[Record] = field(default_factory=list)
@@ -181,7 +181,9 @@ class Connection:
         self._unwritten.clear()
 
     async def ask(self, commands: bytes, count: int = 1) -> Answer:
-        """Sends commands that get `count` final lines. Raises the first of them that is no success."""
+        """Sends commands and waits for `count` final lines. Raises an error for the first line that reports a
+        failure.
+        """
         if self.closed.done():
             raise NodeFailed(self.closed.result())
         return self.checked(await self.send(commands, count))

@@ -28,8 +28,8 @@ def moment() -> tuple[float, float]:
 
 
 def age_of(earlier: tuple[float, float]) -> float:
-    """Returns the seconds since a `moment`. Takes the larger of the monotonic and the wall-clock time, because only
-    the wall clock runs while the machine is suspended.
+    """Returns the seconds since `earlier`, a value from `moment()`. Measures both monotonic and wall-clock time and
+    returns the larger, because only the wall clock runs while the machine is suspended.
     """
     return max(threads.now() - earlier[0], _date() - earlier[1])
 
@@ -52,8 +52,8 @@ class Contact:
             self._connection.write()
 
     def has_stalled(self) -> bool:
-        """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another
-        worker.
+        """Returns whether the worker was frozen or blocked just now. If so, the cluster might have redelivered a
+        job to another worker.
         """
         now = threads.now()
         if age_of(self._ran) > STALL_SECONDS:

@@ -30,8 +30,8 @@ def _queue_of(declaration: bytes) -> str:
 
 
 def by(declaration: bytes, who: Literal["use", "declare", "reader"]) -> bytes:
-    """Adds `--by` to a declaration. With `use`, the default, the cluster applies the settings that have changed in
-    the code. With `declare`, it applies all settings, and with `reader` none.
+    """Adds `--by` to a declaration. `who` selects which settings the cluster applies. `use` (the default) applies
+    the settings that changed in the code, `declare` applies all, and `reader` applies none.
     """
     return b"%b --by %b\n" % (declaration.rstrip(), who.encode())
 
@@ -47,9 +47,8 @@ class Declarations:
     async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
         """Declares a queue, unless it is declared already.
 
-        With `trust`, also checks that the queue still exists, unless the last check was less than `trust`
-        seconds ago. A `PUBLISH` needs that check, because on a deleted queue it would create a plain topic that
-        keeps done jobs.
+        With `trust`, also checks that the queue still exists if the last check is at least `trust` seconds old.
+        A `PUBLISH` needs this check: on a deleted queue, it would create a plain topic that keeps done jobs.
         """
         known = self._known.get(declaration)
         declared = self._known[declaration] = known or _Declared()
@@ -108,7 +107,7 @@ class Declarations:
                 await self._send(declaration)
             declared.checked = threads.now()
         except Denied as error:
-            # Only warn, because the queue may still exist. `QUEUES` does not list a queue to which this user may only
-            # publish.
+            # Only warn, because the queue might still exist: `QUEUES` omits a queue if the user's only right on it is
+            # to publish.
             log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)
             declared.checked = math.inf

@@ -1,4 +1,4 @@
-"""What can go wrong, and the exceptions with which a handler steers its job."""
+"""The library's errors, and the exceptions that a handler raises to retry, defer or reject its job."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ class Unavailable(WiberError):
 
 
 class OutcomeUnknown(WiberError):
-    """The request may have taken effect, or may still do so. A repeat with the same `ids` is stored once."""
+    """The request might have taken effect, or might take effect later. It is safe to repeat it with the same `ids`:
+    the cluster stores each message only once.
+    """
 
     ids: tuple[str, ...] = ()
 
@@ -60,7 +62,7 @@ class Denied(Refused):
 
 
 class Conflict(Refused):
-    """The id was used for another message, or `expect` or `expect_key` does not hold."""
+    """The id was already used for a different message, or the `expect` or `expect_key` condition failed."""
 
 
 class Restarted(WiberError):
@@ -86,7 +88,9 @@ class JobCancelled(WiberError):
 
 
 class JobLost(WiberError):
-    """A limit has deleted the job. In a handler: the job no longer belongs to this worker, and may run elsewhere."""
+    """The job was deleted because of a limit. Inside a handler, it means that the job no longer belongs to this
+    worker and might be running elsewhere.
+    """
 
 
 class ResultMissing(WiberError):
@@ -94,7 +98,9 @@ class ResultMissing(WiberError):
 
 
 class TimedOut(WiberError, TimeoutError):
-    """A wait has ended, but the job goes on. In a handler: the job has run for `max_run`."""
+    """Waiting for a job timed out; the job itself continues. Inside a handler, it means that the job has exceeded
+    `max_run`.
+    """
 
 
 class WorkerStopped(WiberError):
@@ -106,7 +112,9 @@ class JobCrashed(WiberError):
 
 
 class UnknownTask(WiberError):
-    """The worker does not know the job's name or arguments. The attempt fails, and a newer worker may get the next."""
+    """The worker does not recognise the job's name or arguments. This attempt fails, so that a worker with newer
+    code can receive the next attempt.
+    """
 
 
 class Retry(Exception):
@@ -118,7 +126,9 @@ class Retry(Exception):
 
 
 class Defer(Exception):
-    """Runs the job again after `delay`, without counting this attempt. The scope says what else waits until then."""
+    """Runs the job again after `delay`, without counting this attempt. `scope` selects what waits for the delay:
+    only this job, its lane, or the whole queue.
+    """
 
     def __init__(self, delay: Seconds, scope: Literal["job", "lane", "queue"] = "job") -> None:
         super().__init__(delay, scope)
@@ -134,19 +144,21 @@ class Reject(Exception):
 
 
 class InvalidData(Reject):
-    """The job's data does not fit the annotations of its task, or a step's value its type."""
+    """The job's data does not match its task's annotations, or a step's value does not match its declared type."""
 
 
 def of_other_version(text: str) -> InvalidData:
-    """Returns an error that only fails the attempt, because another version of the program may accept the data."""
+    """Returns an `InvalidData` that fails the attempt but does not make the job dead, because another version of
+    the program might accept the data.
+    """
     error = InvalidData(text)
     error._is_final = False
     return error
 
 
 class TooLarge(Refused, Reject):
-    """This call would exceed the limits of the commit that ends the job or stores the step, and has added nothing.
-    If the error is not caught, the job is dead at once.
+    """The call added nothing, because it would exceed the limits of the commit that ends the job or stores the
+    step. If the handler does not catch this error, the job is dead at once.
     """
 
     _is_final = True

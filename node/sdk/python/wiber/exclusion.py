@@ -1,4 +1,4 @@
-"""Asks the cluster about the unique name and the key of a running job. Only rare events need that."""
+"""Queries the cluster about a running job's unique name and key. The queries are needed only in rare cases."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ async def _record_of(cluster: Cluster, job: Record) -> JobFields:
 
 
 async def excludes_others(cluster: Cluster, job: Record) -> bool:
-    """Returns whether answering this job may start another job that must not run at the same time."""
+    """Returns whether other jobs might be waiting for this job's unique name or key. If so, answering this job can
+    start one of them, and the two must not run at the same time.
+    """
     try:
         queues = (await cluster.ask(line("QUEUES", name=job.topic))).document if job.key else []
         if any(queue["order"] == "key" for queue in queues):

@@ -1,7 +1,7 @@
 """Logs failed attempts, and calls the hooks of dead jobs.
 
-The hooks run before the answer that makes the job dead. If the worker crashes in between, the cluster offers the job to
-another worker as a crashed one. So a hook runs at least once.
+The hooks run before the worker sends the answer that makes the job dead. If the worker crashes before it
+answers, the cluster offers the job to another worker as a crashed job. So each hook runs at least once.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _CRASHES = {
 
 
 class Failure(Exception):
-    """A failed attempt that has been reported, as the cluster gets it."""
+    """The failure details that the worker sends to the cluster, after it has reported the failed attempt locally."""
 
     def __init__(self, text: str, kind: str | None, delay_ms: int | None, rejects: bool, join: str | None) -> None:
         super().__init__(text, kind, delay_ms, rejects, join)

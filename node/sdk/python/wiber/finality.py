@@ -1,4 +1,6 @@
-"""Recognises the errors after which another attempt would be useless, or would repeat the function of a step."""
+"""Recognises errors that must not lead to a retry, because another attempt would be useless or would run a step's
+function again.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +19,8 @@ ON_REFUSAL: ContextVar[Callable[[], None]] = ContextVar("wiber.on_refusal", defa
 
 
 def validating(make: Callable[P, T]) -> Callable[P, T]:
-    """Decorates a function that makes a message or encodes a step's value. Its validation errors get a mark that
-    says that the input is invalid. The errors keep their classes.
+    """Decorates a function that builds a message or encodes a step's value. Marks its validation errors with
+    `_INVALID`, so that `is_refusal` recognises them. The errors keep their classes.
     """
 
     @functools.wraps(make)

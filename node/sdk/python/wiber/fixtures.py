@@ -11,7 +11,7 @@ from .testing import Captured, Cluster, capture, temporary_cluster
 
 @pytest.fixture
 def wiber_enqueued() -> Iterator[Captured]:
-    """Lists what the test enqueues. It needs no cluster, and reaches none."""
+    """Captures the jobs that the test enqueues. It neither needs nor contacts a cluster."""
     with capture() as captured:
         yield captured
 

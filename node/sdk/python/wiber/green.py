@@ -1,8 +1,9 @@
 """Runs the library's event loops under gevent.
 
-Under gevent, a thread is a greenlet, but asyncio records the running loop for the whole system thread. All other
-greenlets would see that loop: Django would refuse their queries, and `asyncio.run` would fail. So each switch of
-greenlets swaps the recorded loop. From Python 3.14 on, the same holds for the running task.
+Under gevent, each thread is really a greenlet, but asyncio records the running loop per system thread. So every
+other greenlet would see our loop as running: Django would refuse its queries, and `asyncio.run` would fail. To
+prevent that, we swap the recorded loop on every greenlet switch. From Python 3.14 on, we also swap the recorded
+running task.
 """
 
 import asyncio

@@ -79,18 +79,18 @@ class JobHandle(Generic[T_co]):
     state = blocking(astate)
 
     async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
-        """Waits for the job's end, and returns the value of its handler. With `ahead`, the job need not be stored
-        yet.
+        """Waits for the job to end, and returns its handler's return value. With `ahead`, the wait can begin before
+        the job is enqueued.
 
-        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
+        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. Raises `TimedOut` after `timeout`.
         """
         return self._rebuild(*await self._result(timeout, ahead))
 
     def result(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
-        """Waits for the job's end, and returns the value of its handler. With `ahead`, the job need not be stored
-        yet.
+        """Waits for the job to end, and returns its handler's return value. With `ahead`, the wait can begin before
+        the job is enqueued.
 
-        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
+        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. Raises `TimedOut` after `timeout`.
         """
         if asyncio._get_running_loop():
             warn_once(f"a wait for a job of {self.queue} blocks the event loop; write `await job.aresult()`")
@@ -126,9 +126,10 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def acancel(self, *, kill: bool = False) -> bool:
-        """Ends the job, also if it is delayed or runs. Returns whether it is cancelled now.
+        """Cancels the job, even if it is delayed or running. Returns whether the job is now cancelled.
 
-        With `kill`, a worker with `--processes` kills the handler's process, even after an earlier cancellation.
+        With `kill`, a worker that uses `--processes` kills the handler's process. This also works if the job was
+        cancelled earlier.
         """
         if kill:
             return (await self._ask(" --cancel --kill")).get("state") == "cancelled"
@@ -137,8 +138,8 @@ class JobHandle(Generic[T_co]):
         try:
             steered = await self._ask(" --cancel")
         except Denied as error:
-            # The user may not cancel jobs. Try the older commands, which can cancel a plain delayed message with only
-            # the rights `publish` and `subscribe`.
+            # The user lacks the right to cancel jobs. Try the older commands: they can cancel a plain delayed message
+            # with only the `publish` and `subscribe` rights.
             try:
                 return await compat.cancel(self._client._cluster, copy.copy(self._job))
             except Denied:

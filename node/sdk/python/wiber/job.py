@@ -77,10 +77,11 @@ class Job(Record):
         self.check()
 
     def enqueue(self, queue: Queue | Message, data: Any = None, **options: Unpack[JobOptions]) -> None:
-        """Adds a further job when the handler returns, in one commit with the end of this one.
+        """Enqueues another job when the handler returns. The new job is stored in the same commit that finishes
+        this job.
 
-        Pass a queue and data, or `task.message(…)`. The job can have the same unique name as this one.
-        Inside a step, the job is stored with that step. Raises `TooLarge` if the commit is full.
+        Pass a queue and data, or `task.message(…)`. The new job can reuse this job's unique name. Inside a step,
+        the new job is stored with the step instead. Raises `TooLarge` if the commit is full.
         """
         if isinstance(queue, Message) and data is None and not options:
             return self._add(queue)
@@ -93,10 +94,11 @@ class Job(Record):
         self._add(Message(topic, data, **options))
 
     def step(self, name: str, function: Callable[[], T], *, returns: object = None) -> T:
-        """Calls `function`, and stores its value together with the jobs that it enqueues. Later runs skip the call.
+        """Calls `function`, and stores its return value together with the jobs that it enqueues. Later runs skip
+        the call and return the stored value.
 
-        The value travels as JSON, also in the first run. It is rebuilt as the type `returns`, or else as the function's
-        return annotation. If the function raises, nothing is stored.
+        The value is converted to JSON and back, even in the first run. It is rebuilt as the type `returns`,
+        which defaults to the function's return annotation. If the function raises, nothing is stored.
         """
         value: T = Step(self._passing(), name, function, returns).run()
         return value
@@ -149,10 +151,11 @@ class Job(Record):
     def join(self, name: str, children: Iterable[Message], *, wait: bool = True) -> Children: ...
 
     def join(self, name: str, children: Iterable[Message], *, wait: bool = True) -> Children:
-        """Enqueues up to a million jobs from `task.message(…)`, each once, and sleeps until all have ended in any way.
+        """Enqueues up to a million child jobs, built with `task.message(…)`, and sleeps until all have ended,
+        successfully or not. Each child is enqueued only once.
 
-        Each run must list the same children in the same order. With `wait=False`, the handler goes on, and the
-        children outlive its job.
+        Every run of the handler must list the same children in the same order. With `wait=False`, the handler
+        continues without sleeping, and the children can outlive this job.
         """
         return Join(self._passing(), name, wait).run(children)
 
@@ -173,9 +176,10 @@ class Job(Record):
         return await Join(self._passing(), name, wait).arun(children)
 
     def progress(self, fraction: float, text: str | None = None) -> None:
-        """Shows how far the job is, from 0 to 1, with up to 256 bytes of text.
+        """Reports the job's progress: a `fraction` from 0 to 1, and up to 256 bytes of text.
 
-        It returns at once, so `async` handlers call it, too. The newest report is stored about once a second.
+        The call does not block, so `async` handlers can use it too. The newest report is stored about once a
+        second.
         """
         # Round first, because a sum of fractions can be a little above 1.
         if not 0 <= (rounded := round(float(fraction), 6)) <= 1:
@@ -187,7 +191,7 @@ class Job(Record):
         self._passing().report((fraction, text))
 
     def _passing(self) -> Passage:
-        # Unlike an assignment, `setdefault` gives all threads the same object.
+        # Use `setdefault`, not an assignment, so that threads that race here all get the same `Passage`.
         passage: Passage = self._passage or vars(self).setdefault("_passage", Passage(self))
         return passage
 
@@ -226,8 +230,9 @@ class Job(Record):
             self._notify()
 
     def _verdict(self, error: BaseException) -> BaseException:
-        """Returns the error with which the attempt ends. If the handler was stopped for exceeding `max_run`, the
-        attempt fails. After any other stop, the job is normally given back without losing an attempt.
+        """Returns the error that ends the attempt. If the handler was stopped for exceeding `max_run`, the attempt
+        fails. After any other stop, the result is normally `Defer(0)`, which returns the job to the queue
+        without using up an attempt.
         """
         if not self.stopped:
             return error

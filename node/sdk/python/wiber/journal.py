@@ -1,4 +1,4 @@
-"""Reads and writes the steps of one delivery, under its lease's newest receipt."""
+"""Reads and writes the steps of one delivery. Each request uses the lease's newest receipt."""
 
 from __future__ import annotations
 
@@ -95,8 +95,8 @@ class Journal:
         raise self._end(JobLost("the job was deleted while it ran"))
 
     async def _store(self, write: Write) -> str:
-        """Stores a step whose function has run. A refusal must not lead to another attempt, which would run the
-        function again.
+        """Stores a step whose function has run. If the cluster refuses the step, the job must not be retried,
+        because a retry would run the function again.
         """
         job, messages, unclear = self._job, list(write.messages), 0
         title = f"the step {write.name!r} of {job._title}"
@@ -125,11 +125,11 @@ class Journal:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write_staying(self, write: Write) -> str:
-        """Writes a wait or a join with `--stay`: a job with a unique name or a key then goes to sleep only after
-        its handler has ended.
+        """Writes a wait or a join with `--stay`. With this option, a job with a unique name or a key goes to sleep
+        only after its handler has ended.
 
-        If it slept at once, a cancellation would free the name and the key while the handler's `finally` blocks
-        still run.
+        If the job slept at once, a cancellation could free the name and the key while the handler's `finally`
+        blocks are still running.
         """
         if self._cluster not in _KNOW_STAY:
             if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:
@@ -152,8 +152,8 @@ class Journal:
         options |= {"type": content_type, **_progress_options(write.progress), "with": len(write.messages) or None}
         rest = joined(body + b"\n", [message.encode(message.id) for message in write.messages])
         if write.may_sleep:
-            # Stop accepting new receipts: the job can wake and be redelivered before this answer arrives, and that
-            # delivery needs a run of its own.
+            # Stop accepting new receipts. The job can wake up and be redelivered before this request is answered. The
+            # new delivery must then start a new run instead of joining this run.
             lease.takes_receipts = False
         try:
             answer: str = await self._ask(
@@ -178,8 +178,8 @@ class Journal:
                 lease.takes_receipts = not (lease.exit or self._job.stopped or self._job._has_ended)
 
     async def _ask(self, command: Callable[[str], bytes], write: Write | None = None) -> Any:
-        """Sends a command, and keeps retrying through an outage, because a step whose value is not stored would run
-        again.
+        """Sends a command, and keeps retrying through an outage. Giving up would lose the step's value, and the
+        step would run again.
         """
         job, needs, has_waited = self._job, needs_of(write.messages if write else ()), False
         fails_at = refusals.FULL_DISK if write and write.kind == "step" else None
@@ -216,8 +216,8 @@ class Journal:
         raise self._end(JobLost("the job is no longer this worker's, and may run elsewhere"))
 
     async def _has_slept(self, receipt: str) -> bool:
-        """Returns whether the receipt has expired because an earlier copy of the request, whose answer was lost,
-        put the job to sleep.
+        """Returns whether the receipt expired because the job is already asleep. That happens if an earlier copy of
+        the request took effect but its answer was lost.
         """
         try:
             answer = await self._cluster.ask(line("RECEIPT", self._job.topic, GROUP, receipt=receipt), reads=True)
@@ -227,7 +227,9 @@ class Journal:
         return bool(answer.document == "deferred")
 
     def _end(self, reason: WiberError) -> WiberError:
-        """Stops the run, so that no further step begins. Returns the first reason for which the run was stopped."""
+        """Stops the run, so that no further step begins. Returns `reason`, or the earlier reason if the run was
+        already stopped.
+        """
         self._lease.takes_receipts = False
         self._job._stop(reason)
         return self._job.stopped or reason

@@ -57,8 +57,8 @@ class Lease:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
         self.job, self._name, task = job, job._title, shift.worker._task_of(job)
         self.max_run = task.max_run if task and task.max_run else shift.worker.max_run
-        # A job from a schedule or another program does not carry its task's limit of attempts, so the cluster would
-        # apply the queue's limit. Enforce the task's limit here in that case.
+        # A job from a schedule or from another program lacks the `job-max-deliveries` header, so the cluster applies
+        # the queue's attempt limit instead of the task's. In that case, enforce the task's limit here.
         limit = task.max_deliveries if task and "job-max-deliveries" not in job.headers else None
         self._rejects = bool(limit and job.attempt >= limit)
         if self._rejects:
@@ -115,7 +115,7 @@ class Lease:
         return self.has_started and not self._running
 
     def withdraw(self) -> None:
-        """Drops a job that has not started, and that the cluster takes back without an answer."""
+        """Drops a job that has not started. Sends no answer, because the cluster reclaims the job by itself."""
         self.takes_receipts = False
         self.task.cancel()
         self._shift.forget(self)
@@ -138,15 +138,17 @@ class Lease:
             asyncio.get_running_loop().call_later(_LAST_SECONDS, threads.settle, self._running[1], None)
 
     def watch(self) -> None:
-        """Starts the tasks for extensions and for `max_run`. The worker calls it late, so that a short job needs none."""
+        """Starts the background tasks that extend the deadline and enforce `max_run`. The worker delays this call,
+        so that short jobs finish without these tasks.
+        """
         if not (self._extending or self.task.done()):
             self._extending = threads.spawn(self._extend())
             if self._running:
                 self._deadline = threads.spawn(self._limit(*self._running))
 
     async def _may_start(self) -> bool:
-        """Returns whether the job may start. If the job has spent so long in transit or waiting for a free slot
-        that another worker may have it, first asks the cluster.
+        """Returns whether the job can start. A job that spent a long time in transit or waiting for a free slot
+        might have been redelivered to another worker. In that case, checks with the cluster first.
         """
         job, patience = self.job, STALL_SECONDS
         while not (self._stopping.is_set() or job.stopped):
@@ -155,8 +157,8 @@ class Lease:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
-                # The loop checks the age again, because the process can also freeze before it reads this answer. Double
-                # the allowed age each time, so that a slow cluster does not prevent the start for ever.
+                # The loop checks the job's age again, because the process could have frozen before reading this answer.
+                # Double the allowed age in each round, so that a slow cluster cannot block the start for ever.
                 self._confirmed, patience = asked, 2 * patience
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
@@ -167,8 +169,8 @@ class Lease:
         return False
 
     async def _work(self) -> Ended:
-        """Runs the handler. Returns an error if the job must be given back. The caller must answer in any case,
-        because the node keeps an unanswered job assigned for `max_run`.
+        """Runs the handler. Returns an error if the job must go back to the queue. The caller must always answer
+        the job. Otherwise the node keeps it assigned to this worker for `max_run`.
         """
         try:
             async with self._shift.places:
@@ -216,7 +218,7 @@ class Lease:
         threads.settle(over, None)
 
     async def _abandon(self, running: Running) -> Ended:
-        """Deals with a handler that has not stopped after it was told to."""
+        """Gives up on a handler that ignored the request to stop. Kills its process if it has one."""
         job, shift = self.job, self._shift
         job._has_ended = True
         if running.kill:
@@ -225,8 +227,8 @@ class Lease:
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
-            # Fail the worker, unless the program's own loop is still running and only blocked. A blocked program could
-            # not react to the failure, and its loop may recover.
+            # Fail the worker, unless the program's own loop is still running and is merely blocked. In that case the
+            # program could not react to the failure, and its loop might recover.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):

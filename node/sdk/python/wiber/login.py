@@ -1,5 +1,5 @@
-"""Keeps a password out of all logs and errors, and sends it unencrypted only if the node accepts it in no other
-way.
+"""Keeps the password out of all logs and errors. Sends it unencrypted only if the node has no TLS or is on
+loopback.
 """
 
 from __future__ import annotations

@@ -38,8 +38,8 @@ _producers: dict[int, tuple[str, itertools.count[int]]] = {}
 
 
 def new_id() -> str:
-    """Returns a new id, in the form that the cluster never stores twice. A forked child counts as a new producer,
-    and so gets other ids.
+    """Returns a new message id in the format that the cluster deduplicates. A forked child counts as a new
+    producer, so its ids differ from the parent's.
     """
     if os.getpid() not in _producers:
         _producers.clear()
@@ -103,7 +103,9 @@ def unix(time: datetime | None) -> str | None:
 
 
 def line(*words: object, **options: object) -> bytes:
-    """Returns a command. `a_b=1` becomes `--a-b 1`; `True` is an option without a value, and `None` none at all."""
+    """Builds a command line. `a_b=1` becomes `--a-b 1`. `True` produces an option without a value, and `None` or
+    `False` omits the option.
+    """
     for name, value in options.items():
         if value is not None and value is not False:
             words += (f"--{name.replace('_', '-')}", *(() if value is True else (value,)))
@@ -165,8 +167,8 @@ class JobOptions(Options, total=False):
 
 
 class Call(NamedTuple):
-    """The call of a task that is being turned into a job. It travels in a context variable and not with the data,
-    because a subclass's overridden methods may copy the data on its way.
+    """The task call that is currently being turned into a job. It is passed in a context variable instead of being
+    attached to the data, because a subclass's overridden methods could copy the data.
     """
 
     task: str
@@ -177,10 +179,10 @@ CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
 
 
 def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
-    """Masks or unmasks the notes with a hash of the job's name and data.
+    """Masks or unmasks the notes by XOR with a hash of the job's name and data.
 
-    The notes travel in a trace header, which a program may copy. The mask makes them unreadable with any other
-    job.
+    The notes are sent in a trace header, and a program might copy that header to another job. The other job has
+    a different mask, so it cannot read the notes by mistake.
     """
     mask = hashlib.shake_256(f"{name}\n".encode() + body).digest(len(text))
     return (int.from_bytes(text, "big") ^ int.from_bytes(mask, "big")).to_bytes(len(text), "big")
@@ -210,8 +212,8 @@ def encoded(data: Any, what: str) -> Encoded:
 
 
 def _text_in(body: bytes) -> str:
-    """Returns the text in a body that came as Base64. A node sends a large text with many control characters in
-    that form. Other bytes have no text.
+    """Decodes a body that arrived as Base64. A node uses Base64 for a large text with many control characters.
+    Returns an empty string if the body is not UTF-8.
     """
     try:
         return body.decode()
@@ -220,7 +222,7 @@ def _text_in(body: bytes) -> str:
 
 
 def decoded(content_type: str | None, text: str | None, binary: str | None) -> Any:
-    """Returns the value that a body stands for, and `None` without a body."""
+    """Decodes a body according to its content type. Returns `None` if there is no body."""
     kind, body = (content_type or "").split(";")[0], text if binary is None else base64.b64decode(binary)
     if body is not None and kind.endswith("json"):
         return json.loads(body.encode() if isinstance(body, str) else body)
@@ -313,9 +315,10 @@ class Message:
         return len(self.body) + len(self._options) + len(self.terms)
 
     def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
-        """Returns the message's command. For a job that is `ENQUEUE`, unless `is_published` is set.
+        """Returns the command that stores the message: `ENQUEUE` for a job, and `PUBLISH` for any other message or
+        if `is_published` is set.
 
-        If `is_sole` is set, a duplicate of the job makes the cluster refuse the whole batch.
+        If `is_sole` is set and the job is a duplicate, the cluster refuses the whole batch.
         """
         words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
         if is_published or not self.declaration:
@@ -341,8 +344,8 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
         if call.notes and rest.get("id") is None:
             headers[JOB_CALL] = call.notes
         elif call.notes:
-            # The caller has chosen the id, so another producer may send a duplicate with other notes, or none. Put the
-            # notes into the trace header, because only trace headers may differ between duplicates.
+            # The caller chose the id, so another producer could send a duplicate with different notes or without notes.
+            # Put the notes into the trace header, because the duplicate check requires all other headers to be equal.
             text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)

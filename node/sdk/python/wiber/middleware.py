@@ -28,10 +28,10 @@ class NewJob:
 
 
 class Middleware:
-    """Override any of the methods, and pass an object to `wiber.use`.
+    """The base class for middleware. Override any of the methods, and pass an instance to `wiber.use`.
 
-    The enqueue or the attempt runs at the method's `yield`, and its error is raised there. A method can also
-    return a context manager.
+    The enqueue or attempt runs at the method's `yield`, which raises any error from it. Instead of yielding, a
+    method can return a context manager.
     """
 
     def enqueue(self, job: NewJob) -> Iterator[None]:
@@ -41,9 +41,11 @@ class Middleware:
         yield
 
     def attempt(self, job: Job) -> Iterator[None]:
-        """Surrounds an attempt, in the handler's thread or task. If it swallows the error, the job is done.
+        """Wraps an attempt, in the handler's thread or task. If this method swallows the handler's error, the job
+        counts as done.
 
-        When the job goes to sleep, the `yield` raises `Sleeping`, which is no `Exception` and must pass.
+        When the job goes to sleep, the `yield` raises `Sleeping`. It is not a subclass of `Exception`; let it
+        propagate.
         """
         yield
 
@@ -101,7 +103,7 @@ def signature_of(function: Callable[..., object], **options: Any) -> inspect.Sig
 
 
 def checked_hook(hook: OnDead | None) -> OnDead | None:
-    """Refuses a wrong hook now, and not when the first job dies."""
+    """Validates the hook now, so that a mistake does not stay hidden until the first job dies."""
     if hook is None or inspect.isbuiltin(hook):
         return hook
     try:

@@ -1,11 +1,11 @@
 """One run of a handler through its steps (a *passage*), from its first line until it ends or its job sleeps.
 
-Steps can run concurrently, in threads or tasks. A sleep and the end of the attempt both end the delivery, after
-which no value can be stored. So both wait for the running steps, and no step begins while a sleep is being
-decided. A sleep also waits for the joins that are still listing their children, so that those children run
-during the sleep.
+Steps can run concurrently, in threads or tasks. The delivery ends when the job sleeps or the attempt ends, and
+no step value can be stored after that. So both events first wait for the running steps, and no step begins while
+a sleep is being decided. A sleep also waits for the joins that are still listing their children, so that those
+children run during the sleep.
 
-The coroutines here run on the library's loop, and the plain methods in the handler's threads.
+The coroutines in this module run on the library's loop. The plain methods run in the handler's threads.
 """
 
 from __future__ import annotations
@@ -78,7 +78,9 @@ class Passage:
 
     @contextmanager
     def claim(self, name: str, is_in_step: bool = False) -> Iterator[None]:
-        """Reserves the name of a step, a wait or a join while it runs. If it fails, the name is free again."""
+        """Reserves the name of a step, wait or join while that operation runs. Releases the name if the operation
+        fails.
+        """
         if not isinstance(name, str):
             raise TypeError(f"the name of a step is a str, not {name!r}")
         label(name, "the name of a step")
@@ -133,10 +135,10 @@ class Passage:
             logging.getLogger("wiber").warning(text, self.job._title, kind, name, pause)
 
     def warn_of_strays(self) -> None:
-        """Warns of messages that were added during a step or join, but outside of its context.
+        """Warns about messages that were added while a step or join ran, but outside its context.
 
-        Called after a run that ends without a finish. Later runs skip the stored steps and joins, so these
-        messages are lost.
+        Called after a run that ends without a finish, so the messages were never stored. Later runs skip the
+        stored steps and joins, so nothing adds the messages again and they are lost.
         """
         strays, self.strays = self.strays.copy(), {}
         if lost := {name: topic for name, topic in strays.items() if name in self._names}:
@@ -178,7 +180,9 @@ class Passage:
         return await self.ask(Find(write.kind, write.name))
 
     async def write_alone(self, write: Write, earlier_failure: BaseException | None) -> Any:
-        """Like `write`, for a wait or a piece of a join."""
+        """Like `write`, for a wait or a piece of a join. If the write can put the job to sleep, first waits for the
+        concurrent steps.
+        """
         if write.may_sleep:
             await self.wait_for_others(write.name)
         await self._take_turn(lambda: write.may_sleep and self.holds_up(write.name))
@@ -187,7 +191,7 @@ class Passage:
             try:
                 self.check()
                 # Raise instead of sleeping if a concurrent step has failed. Sleeping would hide that error, and the job
-                # might wait for something that the failed step should have started.
+                # might wait for work that the failed step never started.
                 if self.failure and self.failure is not earlier_failure:
                     raise RuntimeError(f"a step beside the {write.kind} {write.name!r} has failed") from self.failure
                 if write.may_sleep:
@@ -199,8 +203,8 @@ class Passage:
         return await asyncio.shield(threads.shared(decide()))
 
     async def wait_for_others(self, name: str) -> None:
-        """Waits for the concurrent steps to end. Warns if that takes long, because one of them may be waiting for
-        this sleep and would hang.
+        """Waits for the concurrent steps to end. Warns if that takes long: a step that is itself waiting for this
+        sleep would cause a deadlock.
         """
         text = (
             f"a job of {self.job.topic} cannot sleep in {name!r} until the steps beside it have ended; "
@@ -243,8 +247,8 @@ class Passage:
             self._stored = progress
 
     async def close(self) -> None:
-        """Called after the handler has ended. Waits for the steps that it has left running, and stores the last
-        progress.
+        """Called after the handler has ended. Waits for any steps that are still running, and stores the last
+        progress report.
         """
         await self._take_turn(lambda: self.running)
         self._is_closed = True

@@ -11,7 +11,7 @@ use crate::{
     upkeep::{Chunk, ClusterLimits, Copied, Upkeep},
 };
 
-/// Keys and descriptions, including those with a meaning in a command line.
+/// Generates keys and descriptions, including texts that are special in a command line, such as `none` and `--id`.
 const TEXT_REGEX: &str = "none|--id|[ %\n]{1,3}|.{0,8}";
 
 fn any_setting() -> impl Strategy<Value = Setting> {

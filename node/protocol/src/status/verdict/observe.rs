@@ -11,9 +11,9 @@ use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus,
 const DEFAULT_SILENCE_MS: u64 = 3_000;
 /// A follower that lacks this many committed entries is far behind.
 const FAR_BEHIND_ENTRIES: u64 = 1_000;
-/// A flush that has taken this long explains why a follower does not answer.
+/// If a silent follower's flush has been running this long, its disk is assumed to hang.
 const STALLED_FLUSH_MS: u64 = 500;
-/// From this [`PeerStatus::suspicion`] on, the peer counts as not reached.
+/// A peer counts as unreachable when its [`PeerStatus::suspicion`] is at least this value.
 const SUSPECTED_PHI: f64 = 8.0;
 
 impl NodeStatus {
@@ -74,8 +74,8 @@ impl PeerStatus {
 }
 
 impl Quorum {
-    /// Collects the facts about `members` from the current `statuses` of any nodes. `down` names the nodes that are known
-    /// not to work. Any other member without a status is present if it answers the leader.
+    /// Builds the quorum of `members` from the `statuses` that are currently available. `down` lists the nodes that are
+    /// known to be down. Any other member without a status counts as present if it answers the leader.
     pub fn of(members: &MemberList, statuses: &[&NodeStatus], down: &[&str]) -> Self {
         let members = &members.0[..];
         let is_down = |member: &MemberStatus| down.contains(&member.id.as_str());
@@ -125,7 +125,7 @@ impl Quorum {
     }
 }
 
-/// Returns the place and the status of the leader whose term is not over.
+/// Returns the index and status of the current leader. Skips a leader that has been deposed in a later term.
 fn find_leader<'a>(working: &[Option<&'a NodeStatus>]) -> Option<(usize, &'a NodeStatus)> {
     working.iter().enumerate().find_map(|(at, status)| {
         let status = status.filter(|status| status.role == Role::Leader)?;

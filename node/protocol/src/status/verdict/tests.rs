@@ -101,8 +101,8 @@ impl Cluster {
     }
 }
 
-/// Asserts the verdict. `expected` has the outlook, the number of nodes that may fail, the needed nodes, and the
-/// troubles.
+/// Asserts the verdict. `expected` lists the outlook, the number of tolerated failures, the needed nodes and the
+/// troubles, as in `Stores 2 n4:CutOff`.
 #[track_caller]
 fn assert_quorum_verdict(quorum: &Quorum, expected: &str) {
     let verdict = quorum.verdict();

@@ -1,4 +1,6 @@
-"""Makes every attempt of a job treat Django's connections as a request does, and creates the outbox for tests."""
+"""Manages Django's connections around each job attempt the way Django does around a request. Also creates the
+outbox's tables for tests.
+"""
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
@@ -57,7 +59,7 @@ class Connections(middleware.Middleware):
             close_old_connections()
 
     async def aattempt(self, job: Job) -> AsyncIterator[None]:
-        # As under ASGI, the queries get a thread of their own, which ends with the attempt.
+        # Run the attempt's queries in a dedicated thread, as ASGI does for a request. The thread ends with the attempt.
         async with ThreadSensitiveContext():
             try:
                 with self._lent_caches():

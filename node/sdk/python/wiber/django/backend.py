@@ -33,8 +33,8 @@ def _priority_of(task: AnyTask) -> int:
 
 
 def message(task: AnyTask, /, *args: Any, **kwargs: Any) -> Message:
-    """Returns a call of a Django task for `job.join` or `job.enqueue`. It has no time stamp, so it is the same in
-    every run.
+    """Returns the message for a call of a Django task, to pass to `job.join` or `job.enqueue`. The message has no
+    timestamp, so every run of the handler builds the same message.
     """
     if not isinstance(backend := task.get_backend(), Backend):
         raise TypeError(f"the backend {task.backend!r} of {task.module_path} is not wiber.django.Backend")
@@ -44,12 +44,14 @@ def message(task: AnyTask, /, *args: Any, **kwargs: Any) -> Message:
 
 
 class Backend(Entry, BaseTaskBackend):
-    """Stores each task as a job in the queue of the same name. Its `OPTIONS` are:
+    """Stores each task as a job in the Wiber queue with the same name as the task's queue. The backend's `OPTIONS`
+    are:
 
-    - `QUEUES`: the arguments of `wiber.Queue`, by the name of the queue. Default: none.
-    - `OUTBOX`: `True` or the alias of a database, whose transactions the tasks then join. Default: `False`.
-    - `OUTBOX_KEEP`: relayed rows stay so many seconds, for a restore of Wiber. Default: 0.
-    - `CLIENT`: a `wiber.Client`. Default: the one that `WIBER_ADDR` names.
+    - `QUEUES`: maps a queue's name to its arguments for `wiber.Queue`. Default: none.
+    - `OUTBOX`: `True` or a database alias. Tasks are then enqueued in that database's transactions. Default:
+      `False`.
+    - `OUTBOX_KEEP`: how many seconds relayed rows are kept, in case Wiber is restored from a backup. Default: 0.
+    - `CLIENT`: a `wiber.Client`. Default: a client for `WIBER_ADDR`.
     """
 
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
@@ -75,8 +77,8 @@ class Backend(Entry, BaseTaskBackend):
             name=task.module_path,
             priority=_priority_of(task),
             at=task.run_after,
-            # Use a random id, because an id may appear in a URL and must not reveal the next one. An outbox makes
-            # random ids by itself.
+            # Use a random id: ids can appear in URLs, so they must not be predictable. The outbox generates its own
+            # random ids.
             id=None if self.outbox else os.urandom(12).hex(),
             tx=connections[self.outbox] if self.outbox else None,
         )
@@ -89,7 +91,8 @@ class Backend(Entry, BaseTaskBackend):
         if not found or (self.queues and found[1] not in self.queues):
             raise TaskResultDoesNotExist(result_id)
         queue, id = found.groups()
-        # Look in the outbox first. A row leaves the outbox only after its job is stored, so this order misses no job.
+        # Look in the outbox before asking the cluster. A row leaves the outbox only after the cluster has stored its
+        # job, so a job that is being relayed is found in one place or the other.
         record = self._unrelayed(queue, id) or self.queue(queue).job(id).get()
         if not record:
             raise TaskResultDoesNotExist(result_id)

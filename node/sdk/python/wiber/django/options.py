@@ -1,4 +1,6 @@
-"""Reads Wiber's entries in the setting `TASKS`. They also turn on the outbox if Django has no framework for tasks."""
+"""Reads Wiber's entries in the `TASKS` setting. The entries can turn on the outbox even if this Django has no tasks
+framework.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Translates between Django's tasks and results, and Wiber's jobs and their details."""
+"""Converts between Django's tasks and task results on one side, and Wiber's jobs and job details on the other."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ def now_ms() -> int:
 
 
 def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]) -> AnyResult:
-    """Converts `record` to Django's result. `record` is a `JobRecord`, or a part of one with the `id` and the
-    `data`.
+    """Converts `record` to a Django task result. `record` is a `JobRecord`, which can be partial but must contain
+    `id` and `data`.
     """
     data, attempts = record["data"] or {}, record.get("attempts", [])
     try:
@@ -83,8 +83,8 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
             datetime.fromtimestamp(max(ms, enqueued_ms) / 1000, zones.utc if settings.USE_TZ else None) if ms else None
         )
 
-    # Index the workers by attempt number, because positions in `attempts` do not match the numbers. A number repeats
-    # after a deferred attempt, and a job with many attempts lists only the first and the last ones.
+    # Index the workers by attempt number, not by position in `attempts`. The two can differ: a deferred attempt repeats
+    # its number, and a job with many attempts lists only its first and last attempts.
     workers = {attempt["attempt"]: attempt["worker"] for attempt in attempts}
     result: AnyResult = base.TaskResult(
         task=task,

@@ -22,7 +22,7 @@ from .options import HAS_TASKS, entries
 
 
 class AfterHooks(middleware.Middleware):
-    """The last hook of a dead job. It closes the connections that plain and async hooks have opened."""
+    """Runs as the last hook of a dead job, and closes the connections that earlier hooks (plain or async) opened."""
 
     def on_dead(self, job: Job, error: BaseException) -> object:
         connections.close_all()
@@ -34,7 +34,7 @@ def _connect(alias: str) -> Any:
     # Do not use the connection pool, because the relay would permanently hold one of its few connections.
     options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
     if connection.vendor == "postgresql":
-        # Set timeouts, or the relay would wait for many minutes for a primary that has vanished.
+        # Set timeouts. Without them, the relay would hang for many minutes if the database's primary disappears.
         options = {"connect_timeout": 5, "tcp_user_timeout": 10_000, "keepalives_idle": 5, **options}
     connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
     # Use a plain cursor even with `DEBUG`, where Django would otherwise log and keep each poll.

@@ -25,7 +25,7 @@ from .results import AnyResult, find_task, now_ms, result_of
 
 
 class DjangoWorker(Worker):
-    """Takes over the tasks and the options of the queue's `plain` worker."""
+    """Creates the worker for queue `name`. If the queue already has a `plain` worker, copies its tasks and options."""
 
     def __init__(self, backend: Backend, name: str, plain: Worker | None = None) -> None:
         queue = plain.queue if plain and name not in backend.queue_settings else backend.queue(name)
@@ -37,7 +37,7 @@ class DjangoWorker(Worker):
             super()._check()
 
     def _kind_of(self, job: Job, error: BaseException) -> str:
-        """Returns the full path of the error's class, by which Django imports it."""
+        """Returns the dotted path of the error's class. Django uses the path to import the class."""
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         is_usable = path.isprintable() and len(path.encode()) <= 256
         return path if is_usable and not self._task_of(job) else super()._kind_of(job, error)

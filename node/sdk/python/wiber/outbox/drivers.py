@@ -1,6 +1,7 @@
-"""Runs SQL on the application's own connection. A driver is imported only after one of its objects has arrived.
+"""Runs SQL on the application's own connection. A database driver is imported only when the application passes in
+an object from that driver.
 
-Statements have `?` for a value, and `NOW_MS` for the database's clock.
+In statements, `?` is the placeholder for a value, and `NOW_MS` is replaced with the database's current time.
 """
 
 from __future__ import annotations
@@ -60,7 +61,9 @@ class Database:
         return await self._arun(sql.replace("NOW_MS", NOW_MS[self.dialect]), values)
 
     def owes_commit(self) -> bool:
-        """Returns whether the next statement would begin a transaction, and not join one of the caller."""
+        """Returns whether no transaction is open. The next statement then begins a new transaction, which we must
+        commit.
+        """
         return bool(self.connection.info.transaction_status == 0)
 
     def serves_relay(self) -> bool:
@@ -123,7 +126,8 @@ class _Sqlite(Database):
 
 class _Django(Database):
     async def arun(self, sql: str, *values: object) -> Rows:
-        # Django has a connection for each thread, and runs the queries of async code in another one.
+        # Look up the connection inside `run`. Django keeps one connection per thread, and runs the queries of async
+        # code in a separate thread.
         def run() -> Rows:
             return database_of(import_module("django.db").connections[self.connection.alias]).run(sql, *values)
 
@@ -156,7 +160,7 @@ class _SqlAlchemy(Database):
         self.connection.execution_options(isolation_level="AUTOCOMMIT")
 
     def close(self) -> None:
-        # Invalidate the connection, so that the pool does not reuse one that may lead to a former primary.
+        # Invalidate the connection so that the pool does not reuse it. It might still point to a former primary.
         self.connection.invalidate()
         self.connection.close()
 
@@ -190,7 +194,7 @@ def _of_session(session: Any) -> Database:
 
 
 def database_of(given: Any) -> Database:
-    """Takes a connection or a session, or one of their cursors or transactions."""
+    """Returns the `Database` for a connection, a session, a cursor or a transaction."""
     packages = {kind.__module__.partition(".")[0] for kind in given.__class__.__mro__}
     if "django" in packages and hasattr(getattr(given, "db", given), "vendor"):
         connection = getattr(given, "db", given)

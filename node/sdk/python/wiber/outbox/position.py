@@ -1,10 +1,10 @@
-"""A relay's side of the cluster: it stores batches of jobs, each together with a *position* that prevents
+"""The relay's requests to the cluster. The relay stores each batch of jobs together with a *position* that prevents
 duplicates.
 
-The position is a key whose value lists the rows of the last batch. A relay reads the position, takes these rows
-out of the table, and selects the next rows. It stores them with a new position, on condition that the old
-position is unchanged. So a batch is stored only if all earlier batches had left the table when it was selected.
-No rule depends on time, or on the order of commits.
+The position is a key whose value lists the rows of the last batch. A relay reads the position, removes those
+rows from the table, and selects the next rows. It then stores the next rows with a new position, but only if the
+old position is unchanged. So a batch is stored only if it was selected after all earlier batches had left the
+table. None of this depends on clocks or on the order of commits.
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ class Row(NamedTuple):
     created_ms: int
 
     def is_sound(self) -> bool:
-        """Returns false for a row that would not be one job in the line protocol, as after an edit by hand."""
+        """Returns whether the row encodes exactly one job in the line protocol. A row that was edited by hand can
+        fail this check.
+        """
         return bool(
             re.fullmatch(r"[0-9a-f]+ \S+ \S+", f"{self.token} {self.queue} {self.job_id}")
             and f"{self.declaration} ".startswith(f"QUEUE {self.queue} ")
@@ -46,8 +48,8 @@ class Row(NamedTuple):
         )
 
     def command(self, verb: str) -> bytes:
-        # Turn the delay into a date, counted from the insert. The date is then the same in each retry, which the check
-        # for duplicates requires.
+        # Convert the delay to an absolute time, counted from the row's insertion. Every retry then sends the same time,
+        # which the duplicate check requires.
         options = _DELAY.sub(lambda delay: f" --at {(self.created_ms + int(delay[1])) / 1000:.3f}", self.options)
         if verb == "ENQUEUE":
             options += self.terms + ("" if f" --header {RESULT_TTL}=" in options else " --keep-result 0")
@@ -81,11 +83,11 @@ class Position:
                 raise
 
     async def advance(self, rows: Sequence[Row]) -> None:
-        """Stores the jobs together with the new position. In a refusal, `index` 0 means the position, and the rows
-        count from 1.
+        """Stores the jobs together with the new position. In a refusal, `index` 0 refers to the position, and the
+        rows are numbered from 1.
 
-        The position's message has no id. So if a stored batch is repeated, it gets `key_mismatch`, just like the
-        batch of a relay that has lost a race.
+        The position's message has no id, so it is not deduplicated. Repeating a stored batch therefore fails
+        with `key_mismatch`, the same error as losing a race against another relay.
         """
         value = json.dumps({"rows": [row[:2] for row in rows]}, separators=(",", ":")).encode()
         first = line("BATCH", len(rows) + 1) + line(
@@ -110,7 +112,7 @@ class Position:
         self._offset = int(answer.lines[1].split()[3])
 
     async def is_duplicate(self, row: Row, error: Refused) -> bool:
-        """Returns whether a refusal only says that the cluster has had this job before."""
+        """Returns whether the refusal only means that the cluster has already stored this job."""
         if error.code != "id_conflict":
             return error.code == "already_stored"
         # The id is the row's random token, so no other row has it. The conflict then means that this job was stored

@@ -70,7 +70,7 @@ class Relay:
         UNSTARTED.add(self)
 
     def start(self) -> None:
-        """Starts to relay, and waits for neither the database nor the cluster."""
+        """Starts relaying in the background. Returns at once, without waiting for the database or the cluster."""
         UNSTARTED.discard(self)
         if threads.this_process() not in self._running:
             stopping, client = threading.Event(), self._client or default_client()
@@ -87,7 +87,9 @@ class Relay:
         self._wake(None)
 
     def wait(self) -> None:
-        """Waits for a stop, in a program that only relays. If the nodes refuse the login for 30 s, stops and raises."""
+        """Blocks until the relay is stopped. Use it in a program that only relays. If the nodes refuse the login
+        for 30 s, stops the relay and raises.
+        """
         ends: SimpleQueue[Exception | None] = SimpleQueue()
         self._waiting.append(ends.put)
         if threads.this_process() in self._running and (error := ends.get()):
@@ -145,7 +147,8 @@ class Relay:
             mover = _Mover(database, client, self._keep_ms, self._interval, reports)
             while True:
                 is_last = stopping.is_set()
-                # The program may have started its tracer after the relay.
+                # Suppress tracing anew for each step, because the program might have started its tracer after the
+                # relay.
                 with tracing.suppressed():
                     pause = mover.step()
                 if self.problem:
@@ -249,8 +252,9 @@ class _Mover:
     def _select(self) -> list[Row]:
         self._held = {queue: until for queue, until in self._held.items() if until > threads.now()}
         held = f" and queue not in ({', '.join('?' * len(self._held))})" if self._held else ""
-        # Pass the limit as a subquery, so that the planner cannot see it and follows the index instead of sorting. The
-        # planner would choose badly, because the table's statistics never predict a backlog.
+        # Pass the limit as a subquery to hide it from the query planner, which then follows the index instead of
+        # sorting. With a visible limit the planner chooses badly, because the table's statistics never anticipate a
+        # backlog.
         oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit (select {self._limit})"
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
@@ -258,8 +262,8 @@ class _Mover:
         rows = list(map(Row._make, self._database.run(f"{query} order by seq", *self._held)))
         ids = set[str]()
         for at, row in enumerate(rows):
-            # End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot have
-            # an id twice, and an `--expect` does not see earlier jobs of the same batch.
+            # End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot
+            # contain the same id twice, and the `--expect` check ignores earlier jobs in the same batch.
             if at and (row.job_id in ids or " --expect" in row.options or not row.is_sound()):
                 self._limit = at
                 return rows[:at]
@@ -267,7 +271,9 @@ class _Mover:
         return rows
 
     def _settle(self, listed: Listed) -> None:
-        """Removes the relayed rows from the waiting rows."""
+        """Deletes the `listed` rows, which the cluster has stored. If relayed rows are kept, marks them as relayed
+        instead.
+        """
         if not listed:
             return
         if not all(re.fullmatch("[0-9a-f]+", token) for _, token in listed):

@@ -18,7 +18,7 @@ def schema(dialect: Dialect = "postgresql") -> list[str]:
     """Returns the statements of `create_table`, for a migration tool."""
     is_sqlite = checked(dialect) == "sqlite"
     serial = "integer primary key autoincrement" if is_sqlite else "bigint generated always as identity primary key"
-    # A failover of the database can hand out a `seq` again. The random `token` tells such rows apart.
+    # After a database failover, the same `seq` can be assigned twice. The random `token` distinguishes those rows.
     return [
         (
             f"create table if not exists wiber_outbox (seq {serial}, token text not null, queue text not null, "
@@ -51,8 +51,8 @@ def _random(dialect: Dialect) -> str:
 def _creation(dialect: Dialect) -> list[str]:
     if dialect == "sqlite":
         return schema(dialect)
-    # Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough: it fails
-    # during a concurrent creation, and for an index it waits for all writers.
+    # Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough. It fails
+    # if another session creates the table concurrently, and `create index if not exists` waits for all writers.
     lock, statements = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))", "; ".join(schema(dialect))
     is_missing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null"
     return [f"do $$ begin if {is_missing} then {lock}; {statements}; end if; end $$"]
@@ -115,16 +115,20 @@ def status(connection: object) -> Status:
 
 
 def renew_identity(connection: object) -> None:
-    """Makes the outbox in a copy of a database independent of the original. Call it before a relay serves the copy."""
+    """Gives the outbox in a copied database a new identity, so that it is independent of the original outbox. Call
+    it before a relay serves the copy.
+    """
     with _joined(connection) as database:
         database.run(f"update wiber_outbox_state set identity = {_random(database.dialect)}, cluster = null")
 
 
 def resume(connection: object, since: datetime | None, *, client: Client | None = None) -> int:
-    """Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again.
+    """Lets the relays continue with a restored or new cluster. Returns the number of rows that will be relayed
+    again.
 
-    `since` is the moment to which the cluster was restored. The kept rows that were relayed since then are
-    relayed again; with `None`, no rows are. If the outbox belongs to this cluster already, nothing changes.
+    `since` is the point in time that the cluster was restored to. Kept rows that were relayed after that time
+    are relayed again. With `None`, no rows are relayed again. If the outbox already belongs to this cluster,
+    nothing changes.
     """
     if not (since is None or isinstance(since, datetime)):
         raise TypeError(f"since is a datetime or None, not {since!r}")
