@@ -69,7 +69,7 @@ use wiber_protocol::status::NodeStatus;
 use self::{events::Events, login::MonitorAccess};
 use crate::security::Gate;
 
-/// The status and the reason with which a request is refused.
+/// The HTTP status and the reason for refusing a request.
 pub(crate) type Refusal = (StatusCode, String);
 
 #[derive(Clone)]
@@ -116,8 +116,8 @@ pub(crate) async fn serve_monitoring_routes(
     let check =
         axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service_host);
     let documents = documents.layer(axum::middleware::from_fn(login::monitor_unless_probe));
-    // Wrap the router in an outer router, so that the path is corrected before the routing. A middleware on the inner
-    // router would run only after the routing.
+    // Wrap the router in an outer router, so that `collapse_leading_slashes` runs before routing. As a middleware of
+    // the inner router, it would run only after a route was chosen.
     let documents = Router::new()
         .fallback_service(documents.layer(check))
         .layer(axum::middleware::map_request(collapse_leading_slashes));

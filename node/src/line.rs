@@ -36,7 +36,7 @@ pub struct Clients {
     node: Session,
     pace: Mutex<subscription::pace::Pace>,
     turns: tokio::sync::Semaphore,
-    /// Formats and caches the record lines for `SUB`. The next field does the same for `SUBSCRIBE`.
+    /// `messages` formats and caches the record lines for `SUB`, and `records` those for `SUBSCRIBE`.
     messages: Renderer,
     records: Renderer,
     lag_records: u64,

@@ -24,9 +24,9 @@ use self::{
 
 /// The log filter if neither `--log` nor `RUST_LOG` is given.
 const DEFAULT_FILTER: &str = "info";
-/// The log levels of libraries, unless the log filter names the library. The Raft engine's warnings are off, because
-/// the engine repeats them every second while a peer is lost. The engine's handle logs nothing useful: only that the
-/// engine has stopped, even after a clean stop.
+/// The log levels of libraries. A log filter that names a library overrides its level. The Raft engine's warnings are
+/// off, because the engine repeats them every second while a peer is unreachable. `openraft::raft` is off entirely,
+/// because it logs only that the engine has stopped, even after a clean stop.
 const LIBRARY_LOG_LEVELS: &str = "openraft=error,openraft::raft=off,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
 
 /// Why logging could not be set up.
@@ -102,7 +102,8 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, ConsoleError> {
         .map_err(refused)
 }
 
-/// Adds panics to the log. A node started by the gateway has no terminal on which they would be seen.
+/// Installs a panic hook that writes panics to the log. A node that the gateway has started has no terminal, so its
+/// panics would otherwise be invisible.
 fn print_panics() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -1,7 +1,8 @@
 //! `wiber-node`: one node of a Wiber cluster.
 
-/// Replaces glibc's allocator, which gives each thread an arena that never shrinks below its peak. Snapshots are made
-/// on changing threads, so with glibc the memory use would grow for hours.
+/// Replaces glibc's allocator. It gives each thread an arena that never shrinks below its peak size. Snapshots are
+/// built on a different thread from time to time, so one arena after another would grow, and memory use would rise for
+/// hours.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

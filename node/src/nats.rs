@@ -54,10 +54,10 @@ const VERSION: &str = "2.14.9-wiber";
 /// The subscriptions and outboxes of all NATS connections of a node.
 pub(crate) struct Hub {
     router: Mutex<Router>,
-    /// Notified when a new subscriber may mean that this node must deliver for another push consumer. Only tasks that
-    /// are already waiting are woken.
+    /// Notified when the subscribers change, because this node might now have to deliver for a push consumer. Only
+    /// tasks that are already waiting are woken.
     subscribed: Notify,
-    /// The latest description that each other node has announced about itself.
+    /// The latest `Presence` that each other node has announced.
     presences: watch::Sender<BTreeMap<RaftId, Presence>>,
     directory: watch::Sender<Directory>,
 }
@@ -93,8 +93,8 @@ pub(crate) enum Transport {
     WebSocket,
 }
 
-/// The NATS side of a node. It exists even on a node without a NATS port, because any leader must republish messages
-/// and push them into streams.
+/// The NATS side of a node. It exists even if the node has no NATS port. Any node can become the leader, and the leader
+/// must republish messages and push them into streams.
 pub(crate) struct Port {
     pub hub: Arc<Hub>,
     node: NatsNode,

@@ -34,7 +34,7 @@ pub(super) async fn check_host_header(
     }
 }
 
-/// Like [`check_host_header`], but also accepts the names that only a private network can have.
+/// Like [`check_host_header`], but also accepts host names that can exist only in a private network.
 pub(super) async fn check_service_host(
     host_names: State<Arc<[String]>>,
     request: Request,

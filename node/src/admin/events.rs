@@ -43,8 +43,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The state that all listeners of `/events` share.
 pub(super) struct Events {
-    /// The handle from which the status documents are built, taken from the first listener. One handle is enough,
-    /// because all listeners may see the same status.
+    /// The source of the status documents, cloned from the first listener's request. One handle is enough, because
+    /// every listener is allowed to see the same status.
     report: OnceLock<Report>,
     /// The newest status document, as JSON.
     status: watch::Sender<Arc<str>>,

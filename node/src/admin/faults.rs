@@ -1,5 +1,5 @@
-//! Injects faults at run time: `POST /faults/clock` with a `ClockFault`, `POST /faults/set` with a [`Fault`] of a link
-//! or the disk. `POST /faults/heal` ends all of them.
+//! Injects faults at run time. `POST /faults/clock` accepts a `ClockFault`. `POST /faults/set` accepts a [`Fault`] for
+//! a link or the disk. `POST /faults/heal` ends all injected faults.
 
 use axum::{
     Json,

@@ -23,7 +23,7 @@ const HEAD_LIMITS: HeadLimits = HeadLimits {
 /// Timeout for the requests that are still in progress at the shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when the last one has ended.
+/// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when all connections have ended.
 pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, shutdown: CancellationToken) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Http, shutdown.clone())
         .allowing_pauses(Arc::default());

@@ -1,4 +1,4 @@
-//! `POST /import`: a step of copying a stream from `nats-server`, see [`wiber_protocol::import`].
+//! `POST /import` runs one step of copying a stream from `nats-server`. See [`wiber_protocol::import`].
 
 use axum::{
     Extension, Json,
@@ -49,8 +49,9 @@ async fn run_import_step(session: &Session, headers: &HeaderMap, body: Body) -> 
     })
 }
 
-/// Revokes the earlier attempts of an import step, so that they cannot take effect later. Returns a session whose
-/// connection has the name of this attempt.
+/// Returns a session for one attempt of an import step. If the headers ask for it, names the session's connection, so
+/// that a later attempt can revoke it. Also revokes the earlier attempts that the headers list, so that they cannot
+/// take effect later.
 async fn session_for_attempt(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
     let text_of = |header| {
         headers

@@ -12,10 +12,10 @@ use wiber_net::tls::Credentials;
 
 use crate::security::{Caller, Login};
 
-/// The reports of the node, if the request's user may monitor it.
+/// An extractor for the node's reports. It succeeds only if the request's user has the right to monitor the node.
 pub(super) struct MonitorAccess(pub Report);
 
-/// The controls of the node, if the request's user may operate the cluster.
+/// An extractor for the node's controls. It succeeds only if the request's user has the right to operate the cluster.
 pub(super) struct OperatorAccess(pub Controls);
 
 pub(super) fn is_probe(request: &Request) -> bool {
@@ -50,7 +50,8 @@ pub(super) async fn authenticate_request(
     response
 }
 
-/// Puts the [`Report`] into the request's extensions, for the handlers of another port.
+/// Requires the right to monitor, except for health probes. Puts the [`Report`] into the request's extensions, where
+/// the monitoring routes of another port read it.
 pub(super) async fn monitor_unless_probe(mut request: Request, next: Next) -> Response {
     match request.extensions().get().map(Session::report) {
         Some(Err(error)) => return forbidden(error),

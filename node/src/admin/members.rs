@@ -1,7 +1,7 @@
-//! `/members`: shows and changes the members of the cluster. Any node accepts a request, and passes it to the leader.
+//! `/members`: shows and changes the members of the cluster. Any node accepts a request, and forwards it to the leader.
 //!
-//! A node passes a request on with the query `?local`. A request with this query is answered by the node itself, so that
-//! no request goes round in circles.
+//! A forwarded request has the query `?local`. A node never forwards a request with this query, which prevents
+//! forwarding loops.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -29,11 +29,11 @@ use super::{
 const EXAMPLE: &str = r#"send JSON such as {"action": "add", "id": "n4"}"#;
 const LOCAL_QUERY: &str = "local";
 const LOCAL_MEMBERS: &str = "/members?local";
-/// Timeout for the leader's answer to a GET. After that, the node answers with what it knows itself.
+/// Timeout for the leader's answer to a GET. After that, the node answers from its own state.
 const GET_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the leader's answer to a change. It is longer than the leader needs for any change.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(15);
-/// A change fails if no leader works on it for this time.
+/// A membership change fails if there is no working leader for this long.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -50,7 +50,7 @@ pub(super) fn refuse(status: StatusCode, detail: &str) -> Response {
     refuse_with(status, detail, false)
 }
 
-/// Answers that no leader could do the change.
+/// Returns HTTP 503, for a membership change that no leader could complete.
 fn unavailable(detail: &str, unchanged: bool) -> Response {
     refuse_with(StatusCode::SERVICE_UNAVAILABLE, detail, unchanged)
 }
@@ -67,8 +67,8 @@ fn is_local(query: Option<&str>) -> bool {
 pub(super) async fn get(MonitorAccess(report): MonitorAccess, RawQuery(query): RawQuery) -> Response {
     if let Some(leader) = report.members().1.filter(|_| !is_local(query.as_deref())) {
         let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
-        // Use the leader's answer only if it parses and still names that node as the leader. The node may run an older
-        // version, or may no longer lead.
+        // Use the answer only if it parses and its sender still names itself as the leader. The sender could run an
+        // older version, or could have lost its leadership.
         if let Ok((StatusCode::OK, body)) = answer
             && let Ok(members) = serde_json::from_slice::<Members>(&body)
             && members.leader.as_ref() == Some(&leader.id)
@@ -127,14 +127,14 @@ pub(super) async fn post(
     .await
 }
 
-/// Refuses a request if the members have changed since its client saw them, see [`HEADER_SEEN_INDEX`].
+/// Refuses a request if the membership has changed since the client last read it. See [`HEADER_SEEN_INDEX`].
 fn refuse_if_outdated(operator: &Operator, seen_index: Option<u64>) -> Option<Response> {
     let reason = "the members have changed since this request was made";
     (operator.members().membership_index > seen_index?)
         .then(|| refuse(StatusCode::PRECONDITION_FAILED, reason))
 }
 
-/// Returns why no leader can do a change.
+/// Returns an error message that explains why no leader is available for a membership change.
 fn why_unavailable(operator: &Operator) -> String {
     let lost = operator.members().lost_majority();
     lost.unwrap_or_else(|| {
@@ -142,8 +142,8 @@ fn why_unavailable(operator: &Operator) -> String {
     })
 }
 
-/// Returns the HTTP response to a request for a membership change. Returns `None` if another node must do the change,
-/// or if there is no majority.
+/// Converts the result of a membership change to an HTTP response. Returns `None` if this node is not the leader or has
+/// no majority. The caller then forwards or retries the request.
 fn change_response(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Response> {
     let (status, reason) = match changed {
         Ok(()) => return Some(Json(operator.members()).into_response()),
@@ -155,8 +155,8 @@ fn change_response(operator: &Operator, changed: Result<(), ChangeError>) -> Opt
     Some(refuse(status, &reason))
 }
 
-/// Changes the members. If another node leads, passes the request on. If the leader changes meanwhile, repeats the
-/// request at the next one. Fails if no leader works on the change for the time `longest`.
+/// Changes the members. If another node is the leader, forwards the request to it. If the leader changes meanwhile,
+/// resends the request to the new leader. Fails if there is no working leader for the duration `longest`.
 ///
 /// `other_leader` returns the current leader if it is another node.
 pub(super) async fn change(
@@ -166,8 +166,8 @@ pub(super) async fn change(
     longest: Duration,
     other_leader: impl Fn() -> Option<NodeSpec>,
 ) -> Response {
-    // The start of the current period without a working leader. Time in which a leader works on the change does not
-    // count towards the timeout.
+    // The start of the timeout. It is moved forward by any time that a leader spends on the change, so that only time
+    // without a working leader counts.
     let mut failing_since = Instant::now();
     loop {
         if let Some(refusal) = refuse_if_outdated(operator, seen_index) {
@@ -213,7 +213,8 @@ pub(super) async fn change(
 /// The result of passing a request to the leader.
 enum ForwardResult {
     Answered(Response),
-    /// The leader has not received the request or has done nothing, for this reason.
+    /// The change was not applied: the request did not reach the leader, or the leader did nothing. Contains the
+    /// reason.
     NotSent(String),
     /// The leader may have done the change, but its answer was lost.
     Lost,
@@ -226,8 +227,8 @@ async fn forward_to_leader(
     seen_index: Option<u64>,
     other_leader: &impl Fn() -> Option<NodeSpec>,
 ) -> ForwardResult {
-    // First check with a quick GET that the leader answers. The change request has a long timeout, so it would reveal
-    // an unreachable leader only late.
+    // First check with a quick GET that the leader is reachable. The change request has a long timeout, so it would
+    // take too long to detect an unreachable leader.
     if let Err(error) = admin::fetch(leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await {
         let (id, host, port) = (&leader.id, &leader.host, leader.admin_port());
         return ForwardResult::NotSent(format!(
@@ -247,8 +248,8 @@ async fn forward_to_leader(
         while other_leader().as_ref() == Some(leader) {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        // The leader has changed, but wait a little longer, because its answer may be on its way. That happens, for
-        // example, if this node was just removed.
+        // The leader has changed. Wait a little longer, because the old leader's answer could still be in transit. That
+        // happens, for example, if the change has just removed this node.
         tokio::time::sleep(GET_TIMEOUT).await;
     };
     let answer = tokio::select! {

@@ -17,8 +17,8 @@ const MAX_BODY_BYTES: usize = 1_024;
 /// Timeout for receiving the whole request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the body of a request, or the status and the reason with which to refuse the request. The reason contains
-/// `example`, which shows a valid body.
+/// Reads a JSON request body. On failure, returns the HTTP status and the reason for the refusal. The reason includes
+/// `example`, a valid body.
 pub(super) async fn json_body(headers: &HeaderMap, body: Body, example: &str) -> Result<Bytes, Refusal> {
     large_json_body(headers, body, example, MAX_BODY_BYTES).await
 }
@@ -38,8 +38,8 @@ pub(super) async fn large_json_body(
     .await
 }
 
-/// Reads a binary body. The required content type protects against web pages as JSON does: browsers send it to another
-/// site only with that site's permission.
+/// Reads a binary body. As with JSON, requiring the content type keeps web pages out: a browser sends that type to
+/// another site only with that site's permission.
 pub(super) async fn binary_body(
     headers: &HeaderMap,
     body: Body,

@@ -1,4 +1,4 @@
-//! `POST /restore`: a step of bringing topics back from a backup, see [`wiber_protocol::restore`].
+//! `POST /restore` runs one step of restoring topics from a backup. See [`wiber_protocol::restore`].
 
 use axum::{
     Extension, Json,

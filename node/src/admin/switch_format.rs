@@ -28,7 +28,8 @@ pub(super) async fn post(
     answer(switch(&controls, &headers, body)).await
 }
 
-/// Returns the format before and after the switch.
+/// Switches to the requested log format. Returns a JSON object with the old format (`before`) and the new one
+/// (`log_format`).
 async fn switch(controls: &Controls, headers: &HeaderMap, body: Body) -> Result<Value, Refusal> {
     let Request { log_format } = serde_json::from_slice(&json_body(headers, body, EXAMPLE).await?)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}: {EXAMPLE}")))?;

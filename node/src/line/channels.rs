@@ -71,8 +71,8 @@ pub(super) async fn serve(
             let (input, output) = (Box::new(channel.clone()), Box::new(channel.clone()));
             tokio::select! {
                 biased;
-                // Stop serving as soon as the channel closes. That is safe for a running pull: when dropped, it returns
-                // its records to the group without using up a delivery attempt.
+                // Stop serving as soon as the channel closes. Dropping a running pull is safe: its records return to
+                // the group without using up a delivery attempt.
                 () = channel.closed() => {}
                 _ = connection::serve(session, address, input, output, clients) => {}
             }

@@ -50,7 +50,8 @@ pub fn run(session: Session, read: Input, write: Output, clients: Arc<Clients>) 
     Box::pin(serve(session, None, read, write, clients).map(drop))
 }
 
-/// Serves one client until its connection ends. Returns the connection instead if the client asks for channels.
+/// Serves one client until its connection ends, and then returns `None`. If the client sends `CHANNELS`, returns the
+/// connection's two halves instead, so that the caller can serve the channels.
 pub(super) async fn serve(
     session: Session,
     address: Option<SocketAddr>,
@@ -116,7 +117,7 @@ struct Reader<'a> {
     turn_bytes: usize,
     awaited: Option<AwaitingBody>,
     batch: Option<OpenBatch>,
-    /// Where each batch starts among the records in the writer. While the writer holds batches, it holds no other
+    /// The start position of each batch among the writer's records. The writer never contains both batches and other
     /// records.
     heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.

@@ -1,11 +1,12 @@
-//! Makes the commands of one connection take effect in their order.
+//! Ensures that the commands of one connection take effect in the order that they were sent.
 //!
-//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder carries
-//! out all other commands, each after the earlier commands are answered. So only a write could overtake an earlier
-//! command. To prevent that, a write waits for the earlier commands whose [`PendingEffect`] must come first.
+//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder runs all
+//! other commands, each after the earlier commands are answered. So only a write could overtake an earlier command. To
+//! prevent that, a write waits for each earlier command whose [`PendingEffect`] must come first.
 //!
-//! A pull that is waiting for records does not block later writes, and neither do the waiting pulls queued behind it.
-//! If a write must wait for another kind of command behind such a pull, the pull ends early.
+//! A pull that is waiting for records does not block later writes. The same applies to further waiting pulls that are
+//! queued behind it. But if a write must wait for any other command that is queued behind the pull, the pull ends
+//! early.
 
 use std::collections::VecDeque;
 
@@ -32,9 +33,9 @@ pub(super) enum PendingEffect {
     Pull,
     /// A command that concerns only the delivery of the record at this offset.
     Delivery(u64),
-    /// A rejection, whose dead letter is stored by a later entry.
+    /// A rejection. Its dead letter is stored by a later log entry than the rejection itself.
     Reject,
-    /// A deletion in this topic, which may take several entries.
+    /// A deletion of records in this topic. It can span several log entries.
     Sweep(Box<str>),
 }
 
@@ -94,7 +95,7 @@ impl PendingEffect {
     }
 }
 
-/// A command that changes something, and that the reader therefore submits to the log itself.
+/// A command that changes state. The reader submits it to the log directly, without the responder.
 struct Write<'a> {
     /// `None` for a batch, whose topics are not known yet.
     topic: Option<&'a str>,
@@ -172,8 +173,8 @@ impl Progress {
             .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
     }
 
-    /// Marks the current reply as a pull that waits for records, so that later writes no longer wait for it. Returns
-    /// when the pull must end early, because a write needs a reply that is queued behind it.
+    /// Marks the current reply as a pull that is waiting for records, so that it no longer blocks later writes. Returns
+    /// when a write needs a reply that is queued behind the pull. The caller must then end the pull early.
     pub(super) async fn wait_as_pull(&self) {
         self.0.send_modify(|at| at.is_waiting = true);
         self.wait_for(|at| at.needed > at.answered).await;
@@ -185,11 +186,12 @@ impl Progress {
     }
 }
 
-/// The replies for which a write waits.
+/// The replies that a write must wait for, by reply number.
 #[derive(Clone, Copy)]
 pub(super) struct AwaitedReplies {
     last: u64,
-    /// The last awaited reply that is not a waiting pull.
+    /// The number of the last awaited reply that is not a waiting pull. Once it is answered, a pull that waits for
+    /// records no longer blocks the write.
     needed: u64,
 }
 
@@ -199,7 +201,7 @@ impl AwaitedReplies {
     }
 }
 
-/// The reader's list of the pending effects of commands that may not be answered yet.
+/// The reader's list of pending effects. It can still include commands that the responder has answered in the meantime.
 pub(super) struct PendingEffects<'a> {
     progress: &'a Progress,
     /// Each effect with the number of its reply, the oldest first.

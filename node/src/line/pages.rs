@@ -21,14 +21,16 @@ pub(super) enum RecordFormat {
 pub(super) struct Delivery {
     pub key: (String, RecordFormat),
     pub number: u64,
-    /// The lines to write, or `None` after a read error. Then the connection is closed, so that the client notices.
+    /// The lines to write. `None` signals a read error: the responder then closes the connection, so that the client
+    /// notices.
     pub page: Option<Arc<Vec<u8>>>,
     /// Whether the subscription ends with this page.
     pub last: bool,
     pub on_send: Option<OnSend>,
 }
 
-/// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
+/// The channel that carries pages from a connection's subscriptions to its responder. Queued pages are charged to the
+/// memory budget in `account`.
 #[derive(Clone)]
 pub(super) struct Pages {
     pub queue: mpsc::Sender<QueuedPage>,

@@ -53,7 +53,7 @@ pub(super) fn write_access_error(error: impl Into<AccessError>, out: &mut Vec<u8
     access_reply(&error, &error.to_string()).write(out);
 }
 
-/// Calls `write` with the answer to a read of `topic` that has failed.
+/// Converts the error from a read of `topic` to a reply, and passes the reply to `write`.
 pub(super) fn write_read_error(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)) {
     let text = error.to_string();
     match *error {
@@ -117,7 +117,7 @@ pub(super) fn write_group_refusal(refusal: GroupRefusal, key: &Key, session: &Se
     }
 }
 
-/// Answers a change of a group that the log has refused.
+/// Writes the error line for a group change that the log has refused.
 pub(super) fn write_group_change_refusal(
     outcome: PublishOutcome,
     (topic, group): (&str, &str),

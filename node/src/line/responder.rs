@@ -44,7 +44,7 @@ use crate::{
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
-/// A client counts as making progress each time that it has read this many bytes.
+/// Output is written in chunks of this many bytes. Each chunk that the client reads counts as progress.
 const PROGRESS_BYTES: usize = 128 << 10;
 /// Maximum capacity that the output buffer keeps after a flush, in bytes.
 const KEPT_OUT_BYTES: usize = 4 << 10;
@@ -53,8 +53,8 @@ const PENDING_PAGES: usize = 2;
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
 
-/// `(position of a batch's first record in its submission, number of messages in the batch)`. The answer to the `BATCH` line
-/// is written at that position.
+/// A batch's place in its submission, as `(index of its first record, number of its messages)`. The responder answers
+/// the `BATCH` line when it reaches that index.
 pub(super) type BatchStart = (usize, u64);
 
 /// What the responder has to answer next.
@@ -62,9 +62,10 @@ pub(super) enum PendingReply {
     /// A finished answer.
     Line(Vec<u8>),
     Publish(Submitted, Vec<BatchStart>),
-    /// The line of a valid command that writes nothing through the connection's writer.
+    /// The text of a valid command that does not use the connection's writer. The responder runs this command.
     Command(Box<[u8]>),
-    /// A pull that was already submitted directly after a worker's answer, and the pull's maximum wait in milliseconds.
+    /// A pull that the reader has already submitted, directly after a worker's acknowledgement. The number is the
+    /// pull's maximum wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
@@ -73,7 +74,7 @@ pub(super) enum PendingReply {
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
     Schedule(Box<ScheduleCommand>),
-    /// The group of a `STOP`, its receipt, and whether it detaches.
+    /// A `STOP`, as `(group, receipt from --after, whether --detach is set)`.
     Stop(Box<(Key, Option<String>, bool)>),
     Revoke(Vec<ConnectionName>),
     Quit,
@@ -131,8 +132,8 @@ pub(super) async fn run(
     };
     let finished = tokio::select! {
         biased;
-        // The node has gone out of service. Disconnect, so that the client looks for another node. Clients that connect
-        // later are told the reason.
+        // The node is out of service. Disconnect, so that the client tries another node. Clients that connect later
+        // receive the reason.
         () = poll_only_when_woken(session.await_end_of_service()) => Err(Disconnected),
         finished = responder.answer_all(replies, deliveries) => finished,
         () = poll_only_when_woken(account.disconnected()) => Err(Disconnected),
@@ -156,7 +157,7 @@ struct Responder<'a> {
     /// Cancelled when the client sends no more commands.
     input_ended: CancellationToken,
     progress: &'a Progress,
-    /// Whether a nack, a drain or a leave of this connection may not be committed yet.
+    /// Whether this connection might have a nack, a drain or a leave that is not committed yet.
     has_member_changes: bool,
     /// Whether the connection has ever joined a group.
     is_member: bool,
@@ -350,7 +351,7 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Runs a request. If it has to wait, the answers to earlier commands are sent meanwhile.
+    /// Awaits `request`. If it has to wait, sends the buffered answers to earlier commands in the meantime.
     async fn wait<T>(&mut self, request: impl Future<Output = T>) -> Result<T, Disconnected> {
         let mut request = pin!(request);
         if let Some(done) = request.as_mut().now_or_never() {
@@ -360,7 +361,7 @@ impl Responder<'_> {
         flushed.map(|()| done)
     }
 
-    /// Like [`Self::wait`], for a long wait: the client also receives the records of its subscriptions.
+    /// Like [`Self::wait`], but also keeps delivering the records of the client's subscriptions. Use it for long waits.
     async fn wait_delivering<T>(
         &mut self,
         request: impl Future<Output = T>,

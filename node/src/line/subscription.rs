@@ -116,8 +116,9 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    // After a redelivery, suspect that the member's machine is dead. Such a member must be found soon,
-                    // because further deliveries to it would only use up the jobs' attempts.
+                    // A redelivery could mean that this member's machine is dead, so mark the machine as suspected. Its
+                    // connection is then closed within seconds if it does not answer. Otherwise further deliveries to
+                    // it would use up the jobs' attempts.
                     if let Some(address) = address.filter(|_| feed.has_redelivered()) {
                         self.clients.machines.suspect(address);
                     }
@@ -154,8 +155,8 @@ impl Subscription {
         self.deliver(Some(line.into()), true).await
     }
 
-    /// Tells the client when the jobs that it waits for have ended. If this node cannot do so, it closes the connection, so
-    /// that the client waits at another node.
+    /// Notifies the client when a job from one of its `WAIT` commands has ended. If this node can no longer watch the
+    /// jobs, it closes the connection, so that the client repeats its waits on another node.
     pub(super) async fn run_waits(self, waits: Arc<JobWaits>) -> Option<()> {
         let sending = async {
             loop {
@@ -174,7 +175,8 @@ impl Subscription {
         self.deliver(None, true).await
     }
 
-    /// Sends a `DELETED` line if the client has asked for it, and a pattern has lost unread records.
+    /// Sends a `DELETED` line if unread records of a pattern subscription were deleted, and the client has subscribed
+    /// with `--deletions`.
     async fn report_deletions(&self, cursor: &mut AuthorizedSubscription) -> Option<()> {
         let Some(after) = cursor.deleted_after().await else {
             return Some(());
@@ -254,14 +256,15 @@ impl Subscription {
         pause.is_some()
     }
 
-    /// Lets other tasks run, and limits how many busy subscriptions run before them. See [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
+    /// Yields to other tasks. The semaphore limits how many busy subscriptions run ahead of those tasks. See
+    /// [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
     async fn await_turn(&self) {
         let _turn = self.clients.turns.acquire().await;
         tokio::task::yield_now().await;
     }
 
-    /// Counts and traces the delivery of `count` records. The subscription has now passed the entries from
-    /// `first_index` to `last`.
+    /// Adds `count` records to the delivery counter, and records a trace event for the log entries from `first_index`
+    /// to `last`.
     fn count_and_trace_delivery(
         &self,
         count: usize,

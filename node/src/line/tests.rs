@@ -35,8 +35,7 @@ fn message(bytes: usize) -> Vec<u8> {
     [format!("PUBLISH t {bytes}\n").into_bytes(), vec![b'x'; bytes]].concat()
 }
 
-/// Regression test: clients that did not read their answers blocked messages of more than 64 KiB from all other
-/// clients.
+/// Regression test: a client that does not read its answers must not block other clients' messages of more than 64 KiB.
 #[tokio::test]
 async fn clients_that_do_not_read_their_answers_do_not_block_the_large_messages_of_others() {
     /// Maximum number of unanswered commands of a connection.
@@ -96,8 +95,8 @@ async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used
             .now_or_never()
             .is_some()
     };
-    // Yield before the check. A task that has used up Tokio's cooperative budget gets no permit even if one is free, so
-    // the assertion would pass wrongly.
+    // Yield before the check, to reset Tokio's cooperative budget. A task that has used up this budget cannot acquire
+    // even a free permit, so the assertion would pass for the wrong reason.
     tokio::task::yield_now().await;
     assert!(!is_free());
 

@@ -1,7 +1,7 @@
 //! Maps the verb of a command line to its parser.
 //!
-//! [`Command`] is a released API that programs match exhaustively, so it cannot gain variants. Each newer verb or
-//! option has a type of its own, and [`Request`] combines them all for the node.
+//! [`Command`] is a released API, and programs match it exhaustively, so no variants can be added. Each newer verb or
+//! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
     line::{
@@ -19,10 +19,10 @@ pub(super) enum Request<'a> {
     CancelOwn(TopicCommand<'a>),
     /// `READ`, and the offset of its `--before`.
     ReadBefore(ReadCommand<'a>, u64),
-    /// `SUBSCRIBE` with options that [`Command`] lacks, and whether `--deletions` is among them.
+    /// A `SUBSCRIBE` with options that [`Command`] cannot represent. The flag is true if `--deletions` is set.
     Subscribe(KeySubscribeCommand<'a>, bool),
-    /// A command that writes a job. A parse error is kept here too, because the verb decides whether the connection can
-    /// continue after the error.
+    /// A command that writes a job, or its parse error. The error is kept in this variant because the verb decides
+    /// whether the connection can continue after it.
     JobWrite(Result<JobWrite<'a>, PublishError>),
     Job(Box<JobRequest>),
     Jobs(Box<JobsCommand>),
@@ -34,7 +34,7 @@ pub(super) enum Request<'a> {
     Stop(StopCommand<'a>),
 }
 
-/// The result of one parser. `None` means that the line is left to the parser of [`Command`].
+/// The result of one parser. `None` means that the parser does not handle the line, so it is parsed as a [`Command`].
 type Parsed<T> = Option<Result<T, LineError>>;
 
 /// Parses a command line without its line end.
@@ -77,8 +77,8 @@ fn wrap<'a, T, Field: From<T>>(parsed: Parsed<T>, variant: fn(Field) -> Request<
     Some(parsed?.map(|command| variant(command.into())))
 }
 
-/// Parses a verb of [`Command`] that has gained options, which the parser `newer` understands. The parser of `Command`
-/// is tried first, because a topic or an id may look like one of the new options.
+/// Parses the line as a [`Command`]. If that fails, tries `newer`, which parses the same verb with its newer options.
+/// `Command` is tried first, because a topic or an id can look like one of the newer options.
 fn parse_command_or_extension(
     line: &[u8],
     newer: fn(&[u8]) -> Parsed<Request<'_>>,

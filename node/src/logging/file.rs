@@ -9,12 +9,12 @@ use std::{
 
 use wiber_folder::atomic_file::error_with_path;
 
-/// The size at which a log file counts as full, in bytes. The last write to a file may make it larger than this.
+/// A log file is rotated once it reaches this size in bytes. The last write can make it larger.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// The number of full log files that are kept in addition to the current one.
 const KEPT_FILES: u32 = 3;
-/// The disk space that is reserved beyond the end of the file. Operators delete data when the disk is full, and each
-/// deletion must still be logged.
+/// The disk space that is reserved beyond the end of the file, so that logging continues on a full disk. Operators then
+/// delete data, and each deletion must still be logged.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// A log file that is rotated when it is full.
@@ -26,7 +26,7 @@ pub(super) struct RotatingFile {
     written_bytes: u64,
     /// The file size up to which disk space is already reserved.
     reserved_bytes: u64,
-    /// Whether the last write has failed, so that the file may end inside a line.
+    /// Whether the last write failed. If so, the file might end in the middle of a line.
     is_torn: bool,
 }
 

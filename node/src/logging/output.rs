@@ -15,12 +15,12 @@ use wiber_telemetry::log::{
 pub(super) type Output = queue::Output<Arc<Line>>;
 pub(super) type Queue = queue::Queue<Arc<Line>>;
 
-/// The form in which an output writes its lines.
+/// The line format of an output.
 pub(super) enum Style {
     Text {
         coloured: bool,
     },
-    /// JSON objects that name this node.
+    /// One JSON object per line. Each includes the node's name.
     Json {
         node: String,
     },

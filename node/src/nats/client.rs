@@ -75,8 +75,8 @@ pub(super) async fn serve(
         }
         _ = write(outbox, &mut chunk, &mut output) => false,
         never = greeted.send_info_updates() => never,
-        // The node has fallen behind, so close the connection without an error line. An error line would make some
-        // clients give up instead of connecting to another node.
+        // The node has fallen behind, so close the connection. Send no error line, because some clients would then give
+        // up instead of connecting to another node.
         () = port.node.standing.await_refusal() => true,
         ended = reader.read(&mut input, node) => {
             if let Err(violation) = ended {
@@ -120,7 +120,8 @@ struct Reader<'a> {
     outbox: &'a Outbox,
     listens: &'a Notify,
     caller: Caller,
-    /// Whether the client has logged in. Until its first operation, `ingress` has a session without any rights.
+    /// Whether the client has logged in, which happens at its first operation. Until then, the session in `ingress` has
+    /// no rights.
     has_logged_in: bool,
     options: Options,
     unanswered_pings: u32,
@@ -238,7 +239,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Answers an operation with its refusal, or with `+OK` if the client wants that.
+    /// Answers an operation with `-ERR` if `refusal` is set. Otherwise answers `+OK`, but only if the client has set
+    /// `verbose`.
     fn confirm(&self, router: &Router, refusal: Option<String>) {
         match refusal {
             Some(text) => self.outbox.push(&format!("-ERR '{text}'\r\n")),
@@ -280,7 +282,8 @@ impl Reader<'_> {
     /// Passes a message to its subscribers and to `JetStream`.
     async fn publish(&mut self, message: &AllowedMessage<'_>) {
         if let Some(answered) = self.ingress.pending_routing_change(message.subject) {
-            // Ignore the result: the sender never sends, and signals the answer by being dropped.
+            // Ignore the result. The channel never carries a value: its sender is dropped when the request has been
+            // answered.
             drop(answered.await);
         }
         let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
@@ -357,7 +360,8 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether the message only asks where it would be delivered, like the messages of `nats trace`.
+/// Returns whether the message is a dry run, as sent by `nats trace`. A dry run only asks where the message would be
+/// delivered.
 fn is_dry_run(message: &Message<'_>) -> bool {
     let header = |name| headers::header_value(&message.body[..message.header_bytes], name);
     message.header_bytes > 0

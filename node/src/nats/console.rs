@@ -118,7 +118,8 @@ impl Listener {
         })
     }
 
-    /// Returns the waiting messages, and makes room for the same number of new messages.
+    /// Removes and returns the collected messages. Then raises the subscription's message limit, so that it can collect
+    /// another `TAIL_MESSAGES` messages.
     fn take(&mut self) -> NatsMessages {
         let mut router = self.hub.router.lock();
         let output = std::iter::from_fn(|| self.outbox.take())
@@ -142,7 +143,8 @@ impl Drop for Listener {
 }
 
 impl Port {
-    /// Returns the number of clients, and the busiest clients. The `Report` argument proves that the caller may see them.
+    /// Returns the number of clients, and the busiest clients. The `Report` argument proves that the caller has the
+    /// right to list them.
     pub(crate) fn connected_clients(&self, _: &Report) -> (usize, Vec<ConnectedClient>) {
         let router = self.hub.router.lock();
         let mut all: Vec<_> = router.clients().collect();

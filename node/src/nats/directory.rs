@@ -1,5 +1,5 @@
-//! The addresses at which the other members serve NATS clients. Each node tells the others about itself, so the list
-//! follows the membership, and leaves out a node that is about to stop.
+//! Tracks the NATS addresses of the other cluster members. Each node announces its own addresses. So the list follows
+//! membership changes, and omits a node that is about to stop.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use wiber_protocol::config::NodeEntry;
 
 use super::Port;
 
-/// The description of itself that a node announces to the other nodes.
+/// A node's announcement to the other nodes: its NATS addresses, and whether it keeps up with a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Presence {
     pub address: Option<String>,
     pub websocket: Option<String>,
-    /// Whether the node keeps up with a leader, so that it can deliver for the clients of other nodes.
+    /// Whether the node keeps up with a leader. Only then can it deliver messages to the clients of other nodes.
     pub is_fit: bool,
 }
 
@@ -33,8 +33,8 @@ impl Presence {
 }
 
 impl Port {
-    /// Keeps two things up to date until the engine stops: the description that this node announces, and its list of
-    /// the other nodes' NATS addresses.
+    /// Keeps this node's announced `Presence` and its list of the other nodes' NATS addresses up to date. Runs until
+    /// the engine stops.
     pub(super) async fn maintain_directory(&self) {
         let (node, hub, lame_duck) = (&self.node, &self.hub, &self.info.lame_duck);
         let (mut presences, mut fitness) = (hub.presences.subscribe(), node.standing.watch_check_failure());

@@ -31,7 +31,7 @@ pub(crate) struct Info {
     pub(super) own: Presence,
     /// The other nodes according to `cluster.yaml`.
     pub(super) configured: Directory,
-    /// The origins of the web pages that may open a WebSocket.
+    /// The origins of the web pages that are allowed to open a WebSocket.
     pub(super) origins: Vec<String>,
     /// The names of this node in `cluster.yaml`.
     pub(super) host_names: Vec<String>,
@@ -81,13 +81,13 @@ impl Info {
     }
 }
 
-/// A client that has got its first `INFO`.
+/// A client that has received its first `INFO`.
 pub(super) struct GreetedClient<'a> {
     pub port: &'a Port,
     pub client: RegisteredConnection<'a>,
     pub address: SocketAddr,
     pub outbox: Arc<Outbox>,
-    /// Notified when the client has sent its `CONNECT`, if the client accepts further `INFO` lines about changes.
+    /// Notified at a client's `PING`, if its `CONNECT` said that it accepts further `INFO` lines about cluster changes.
     pub listens: Notify,
     transport: Transport,
     info: Value,

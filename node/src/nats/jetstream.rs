@@ -23,15 +23,16 @@ use wiber_broker::{
 pub(super) use self::{api::Details, ingress::Ingress};
 use super::Hub;
 
-/// What all `JetStream` clients of a node share.
+/// The state that all `JetStream` clients of a node share.
 pub(super) struct JetStream {
     hub: Arc<Hub>,
     node: NatsNode,
-    /// The revision of the stream definitions with which the router's subjects were last updated.
+    /// The revision of the stream definitions at the router's last update. A newer revision means that the router's
+    /// stream subjects must be updated.
     routed: Mutex<u64>,
-    /// A permit for each waiting pull.
+    /// Limits the number of waiting pulls on this node. Each waiting pull owns one permit.
     pull_places: Arc<Semaphore>,
-    /// The number of requests that this node has answered, and of the errors among them.
+    /// `(requests, errors)`: how many requests this node has answered, and how many of those answers were errors.
     requests: Mutex<(u64, u64)>,
     domain: Option<String>,
     has_streams: CancellationToken,
@@ -83,7 +84,8 @@ impl JetStream {
         })
     }
 
-    /// Tells the router the subjects of the streams. The caller must not have locked the router.
+    /// Updates the router's list of stream subjects, if the streams have changed. Locks the router, so the caller must
+    /// not hold that lock.
     fn update_routes(&self) {
         let mut routed = self.routed.lock();
         if let Some(stored) = self.node.changed_subjects(&mut routed) {
@@ -93,7 +95,8 @@ impl JetStream {
         }
     }
 
-    /// Waits until the cluster has, or has ever had, a stream.
+    /// Waits until the cluster's first stream exists. After that it always returns at once, even if all streams are
+    /// deleted.
     pub(super) async fn await_streams(&self) {
         self.has_streams.cancelled().await;
     }

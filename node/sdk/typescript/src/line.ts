@@ -8,7 +8,7 @@ export const GROUP = "workers";
 const producer = crypto.randomBytes(8).toString("hex");
 let lastNumber = 0;
 
-/** Returns an id of the form that the cluster never stores twice. */
+/** Returns a new id, `<producer>-<number>`. The cluster never stores an id of this form twice. */
 export function newId(): string {
   return `${producer}-${++lastNumber}`;
 }
@@ -31,7 +31,7 @@ export function oneTopic(topic: string): string {
   return topic;
 }
 
-/** Checks the name of a job or a worker, or a version. */
+/** Validates a job name, a worker name or a version, and returns it as a string. */
 export function label(text: unknown, what: string): string | undefined {
   if (text === undefined || text === null) return undefined;
   if (isName(text) && !/\p{Cc}/u.test(`${text}`) && Buffer.byteLength(`${text}`) <= 256) return `${text}`;
@@ -59,7 +59,10 @@ export function unix(time: Date | undefined): string | undefined {
   throw new RangeError(`expected a valid Date, not ${time}`);
 }
 
-/** Returns a command. `aB: 1` becomes `--a-b 1`; `true` is an option without a value, and `undefined` none at all. */
+/**
+ * Formats a command line. The option `aB: 1` becomes `--a-b 1`, and `aB: true` becomes `--a-b`. Options that are
+ * `undefined` or `false` are left out.
+ */
 export function line(words: (string | number)[], options: Record<string, unknown> = {}): string {
   let command = words.join(" ");
   for (const [name, value] of Object.entries(options)) {
@@ -71,8 +74,8 @@ export function line(words: (string | number)[], options: Record<string, unknown
 }
 
 /**
- * Returns one option with a space before it, or nothing. The code that runs for every job uses this, because `line`
- * is slow.
+ * Returns ` --name value`, or "" if `value` is `undefined`. Code that runs for every job calls this instead of
+ * `line`, which is slow.
  */
 export function option(name: string, value: string | number | undefined): string {
   return value === undefined ? "" : ` --${name} ${value}`;
@@ -110,7 +113,7 @@ const HINTS: [option: RegExp, hint: string][] = [
   ],
 ];
 
-/** Fails if a program without type checks has misspelled an option. */
+/** Throws if `others` contains any option. This catches misspelled options in programs without type checks. */
 export function refuseOthers(others: object, what: string): void {
   const [name] = Object.keys(others);
   if (!name) return;

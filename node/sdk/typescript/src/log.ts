@@ -3,15 +3,18 @@
 import { shared } from "./copies.js";
 
 export interface Logger {
-  /** Gets dead jobs and failed hooks. Without this method, `warn` gets them. */
+  /** Logs dead jobs and failed hooks. If this method is missing, they are logged with `warn`. */
   error?(text: string): void;
-  /** Gets failed attempts, outages, and calls that may not do what was meant. */
+  /** Logs failed attempts, outages, and calls that are probably mistakes. */
   warn(text: string): void;
-  /** Gets joins, stops and lost nodes. */
+  /** Logs that a worker has joined or stopped, or that a node was lost. */
   info(text: string): void;
 }
 
-/** The maximum number of remembered warnings. Beyond it, they are forgotten, and appear once more. */
+/**
+ * The maximum number of warnings that `warnOnce` remembers. At this limit it forgets them all, so each warning can
+ * be logged again.
+ */
 const MAX_WARNED = 1_000;
 const warned = new Set<string>();
 const current = shared<{ logger: Logger }>("log", {
@@ -22,7 +25,10 @@ const current = shared<{ logger: Logger }>("log", {
   },
 });
 
-/** Replaces the default, which prints only errors and warnings. `console`, pino and winston fit. */
+/**
+ * Replaces the default logger, which prints only errors and warnings. You can pass `console`, or a pino or winston
+ * logger.
+ */
 export function setLogger(replacement: Logger): void {
   current.logger = replacement;
 }

@@ -1,4 +1,4 @@
-/** Sends a password unencrypted only if the node accepts it in no other way. */
+/** Logs in without TLS. The password is sent unencrypted only if the node is on loopback or offers no TLS. */
 
 import type { Socket } from "node:net";
 import { clearInterval, events, net, setInterval } from "./builtins.js";
@@ -8,7 +8,7 @@ import { log } from "./log.js";
 /** A timeout is counted in ticks, as in `connection.ts`, so that a blocked event loop is not blamed on the node. */
 const [TICK_MS, PATIENT_TICKS] = [250, 8];
 const MAX_ANSWER_LENGTH = 1 << 20;
-/** An empty TLS record, and the alert with which a node without TLS answers it. */
+/** `TLS_START` is an empty TLS record. A node without TLS answers it with the alert `NO_TLS`. */
 const [TLS_START, NO_TLS] = ["\x16\x03\x01\x00\x00", "\x15\x03\x03\x00\x02\x02\x28"];
 const IN_CLEAR = "the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and set WIBER_TLS_CA";
 const NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBER_TLS_CA to send the password";

@@ -1,4 +1,4 @@
-/** Keeps the steps of a job from `makeJob` in memory. The test says how its waits and joins end. */
+/** An in-memory step store for jobs from `makeJob`. The test supplies the outcomes of the job's waits and joins. */
 
 import { type Part, USUAL_MESSAGE_BYTES } from "./batch.js";
 import { types } from "./builtins.js";
@@ -37,8 +37,8 @@ export class MadeSteps implements StepStore {
   readonly #stop: AbortSignal | undefined;
 
   /**
-   * `isTest` is false if the job was made for a direct call of a task. Unless a test captures them, nobody would
-   * see the messages that such a job adds.
+   * `isTest` is false if the job was created because a task was called directly. Such a job throws if it adds a
+   * message outside of `capture()`, because the message would be lost.
    */
   constructor(
     { steps = {}, signals = {}, children = {}, signal }: MadeJobOptions,

@@ -1,4 +1,4 @@
-/** Jobs that no worker has taken, for calling a handler directly. */
+/** Creates jobs in memory, so that a handler can be called directly, without a worker. */
 
 import { Batch } from "./batch.js";
 import { type Enqueued, enqueuedOf } from "./capture.js";
@@ -12,7 +12,7 @@ import { Steps } from "./steps.js";
 export interface MadeJobOptions {
   /** The default is "test". */
   queue?: string;
-  /** The default is a new one. */
+  /** The default is a new id. */
   id?: string;
   /** The default is none. */
   key?: string;
@@ -28,25 +28,34 @@ export interface MadeJobOptions {
   stopping?: boolean;
   /** The default never aborts. */
   signal?: AbortSignal;
-  /** The values of the steps that an earlier run has stored. By default each step runs. */
+  /** The step values from an earlier run, by step name. These steps do not run again. By default each step runs. */
   steps?: Record<string, unknown>;
-  /** The data for each wait, or `null` for its timeout. A wait without an entry throws `Sleeping`. */
+  /**
+   * The signal data for each wait, by name. `null` makes the wait time out. A wait without an entry throws
+   * `Sleeping`.
+   */
   signals?: Record<string, unknown>;
-  /** For each join, a result or an error for each child. A join without an entry throws `Sleeping`. */
+  /**
+   * The outcomes of each join, by name: a list with one result or error per child. A join without an entry throws
+   * `Sleeping`.
+   */
   children?: Record<string, readonly unknown[]>;
 }
 
 /** A job for one run of a handler in a test. */
 export interface MadeJob<Data = unknown> extends Job<Data> {
-  /** The values of its steps. Give them to `makeJob` for the next run. */
+  /** The values that the job's steps have stored. To simulate the next run, pass them to `makeJob` as `steps`. */
   readonly steps: Record<string, unknown>;
-  /** Its children, the jobs of its steps, and what `job.enqueue` and `job.publish` have added. */
+  /**
+   * Everything that the job has added: its children, the jobs enqueued in its steps, and the messages from
+   * `job.enqueue` and `job.publish`.
+   */
   readonly enqueued: Enqueued[];
   /** Each call of `progress`. */
   readonly reported: JobProgress[];
 }
 
-/** Returns a job for a test of a handler or a task. Its data is encoded and decoded, as that of a real job is. */
+/** Returns a job for testing a handler or a task. `data` is encoded and decoded, just like a real job's data. */
 export function makeJob<Data = null>(data?: Data, options: MadeJobOptions = {}): MadeJob<Data> {
   return newJob(data, options, true);
 }

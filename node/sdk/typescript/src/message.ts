@@ -10,11 +10,14 @@ import { log } from "./log.js";
 import { traceHeaders } from "./tracing.js";
 
 export interface MessageOptions {
-  /** Orders the job and names its lane. In a topic, the message is the key's new value. The default is none. */
+  /**
+   * In a queue, the key determines the job's order and its lane. In a topic, the message becomes the key's new
+   * value. The default is none.
+   */
   key?: string | number;
   /**
-   * A second message with the same id is not stored. That holds for ten minutes, and for as long as the first
-   * message is delayed. The default is a new id.
+   * Deduplicates the message: a second message with the same id is not stored. The cluster remembers the id for ten
+   * minutes, and for as long as the first message is delayed. The default is a new id.
    */
   id?: string | number;
   /** The message enters its topic after this time. The default is 0. */
@@ -23,38 +26,53 @@ export interface MessageOptions {
   at?: Date;
   /** The record is deleted after this time, even if it is a job that has not run. By default it does not expire. */
   ttlMs?: number;
-  /** Texts that travel beside the data. A name has 1 to 64 of `A-Z a-z 0-9 . _ -`. The default is none. */
+  /**
+   * String metadata that is sent with the data. A header name has 1 to 64 characters from `A-Z a-z 0-9 . _ -`. The
+   * default is none.
+   */
   headers?: Record<string, string>;
-  /** It is stored only if the topic ends at this offset. The default is no condition. */
+  /** Stores the message only if the topic ends at this offset. The default is no condition. */
   expect?: number;
-  /** It is stored only if the key's value has this offset; 0 means that it has none. The default is no condition. */
+  /**
+   * Stores the message only if the key's current value is at this offset. With 0, the key must have no value. The
+   * default is no condition.
+   */
   expectKey?: number;
-  /** It deletes the value of its key. The default is `false`. */
+  /** With `true`, the message deletes the value of its key. The default is `false`. */
   endsKey?: boolean;
 }
 
 export interface JobOptions extends MessageOptions {
-  /** Says what kind of job this is. Handlers see it, and searches select by it. The default is none. */
+  /**
+   * The kind of job, such as "send-email". Handlers read it as `job.name`, and searches can filter by it. The
+   * default is none.
+   */
   name?: string;
   /** Until this job has ended, another one with the same unique name is a duplicate. The default is none. */
   unique?: string | number;
   /**
-   * With "keep", the default, a duplicate is not stored. With "replace", the new job cancels the other one. If the
-   * other job has already started, the new job runs after it.
+   * Decides what happens if another job has the same `unique` name. With "keep", the default, the new job is not
+   * stored. With "replace", the new job cancels the old job, or runs after it if the old job has already started.
    */
   onDuplicate?: "keep" | "replace";
-  /** A replacement is due at most this long after the first job of its series. The default is no limit. */
+  /**
+   * Limits how long `onDuplicate: "replace"` can postpone the work. However often the job is replaced, it is due at
+   * most this long after the first job of the series. The default is no limit.
+   */
   maxDelayMs?: number;
   /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
   priority?: number;
-  /** The attempts before this job is dead. The default is the queue's limit. */
+  /** The maximum number of attempts. If they all fail, the job is dead. The default is the queue's limit. */
   maxDeliveries?: number;
 }
 
 /** @internal */
 export const [MAX_BATCH, RESULT_TTL, JOB_NAME] = [1_000, "result-ttl-ms", "job-name"] as const;
 
-/** @internal Commands stay text unless they contain bytes, because texts are much cheaper to join. */
+/**
+ * @internal Encoded commands. They are a string unless a body is binary, because strings are much cheaper to
+ * concatenate.
+ */
 export type Commands = string | Buffer;
 
 /** @internal */
@@ -66,7 +84,10 @@ export const NO_DATA = "job-data";
 /** @internal */
 export const MESSAGE_AS_DATA = "a message is not data; give it to queue.enqueueMany, job.enqueue or client.batch";
 
-/** @internal The data of a task, encoded and checked. `checking` is the verdict of an asynchronous schema. */
+/**
+ * @internal A task's data, encoded as JSON and validated. If the schema is asynchronous, `checking` is the promise
+ * of its validation.
+ */
 export class JsonText {
   constructor(
     readonly value: unknown,
@@ -84,7 +105,10 @@ export function headersOf(type: string, data: unknown): Record<string, string> {
   return isAbsent ? { "content-type": type, [NO_DATA]: "none" } : { "content-type": type };
 }
 
-/** @internal Like `encoded`, with a warning if the value will arrive as another. `root` names the value there. */
+/**
+ * @internal Like `encoded`, but logs a warning if JSON encoding changes the value. The warning calls the value
+ * `root`.
+ */
 export function encodedFor(topic: string, root: string, data: unknown): Encoded {
   const result = encoded(data);
   const change = result[0] === "application/json" && !(data instanceof JsonText) && changeIn(data, false);
@@ -94,8 +118,8 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
 }
 
 /**
- * @internal Like `encoded`, for a value whose TypeScript type already shows each conversion. Throws if JSON would
- * lose a part of it.
+ * @internal Like `encoded`, but throws if JSON would lose a part of the value. Other conversions cause no warning,
+ * because the value's TypeScript type already shows them.
  */
 export function encodedWhole(root: string, data: unknown): Encoded {
   const result = encoded(data);
@@ -119,7 +143,7 @@ export function encoded(data: unknown): Encoded {
   return ["application/json", JSON.stringify(data) ?? "null"];
 }
 
-/** @internal Returns the value that a body stands for, and `null` without a body. */
+/** @internal Decodes a body according to its content type. Returns `null` if there is no body. */
 export function decoded(contentType = "", text?: string | null, base64?: string): unknown {
   const type = contentType.includes(";") ? contentType.slice(0, contentType.indexOf(";")) : contentType;
   const whole = base64 && /^$|^text\/|json$/.test(type) && textIn(base64);
@@ -178,11 +202,11 @@ declare const RESULT: unique symbol;
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
 export class Message<Result = unknown> {
   /**
-   * @internal If set, `Client.batch` stores the job by the rules of `Queue.enqueue`, and puts the whole answer into
-   * `stored`.
+   * @internal If set, `Client.batch` stores the job with the semantics of `Queue.enqueue`, and writes the node's
+   * full answer to `enqueue.stored`.
    */
   enqueue?: { stored?: object };
-  /** It exists only for the type checker, which learns from it what the children of a join return. */
+  /** Exists only for the type checker, which uses it to infer the result types of a join's children. */
   declare readonly [RESULT]?: Result;
   readonly topic: string;
   readonly id: string | undefined;
@@ -191,9 +215,12 @@ export class Message<Result = unknown> {
   declaration: string | undefined;
   /** @internal The options of a job that need log format 5. */
   terms = "";
-  /** @internal Middleware or a schema still works on the message. Await this before `encode`; it throws their error. */
+  /**
+   * @internal Set if middleware or an asynchronous schema processes the message. Await it before calling `encode`.
+   * It rejects if the middleware or the schema throws.
+   */
   ready: Promise<unknown> | undefined;
-  /** @internal The arguments that it was made from. */
+  /** @internal The data and the options that the caller passed. */
   readonly given: { data: unknown; options: JobOptions };
   readonly #body: string | Uint8Array;
   readonly #options: string;
@@ -225,13 +252,13 @@ export class Message<Result = unknown> {
   }
 
   /**
-   * @internal Returns the message of a job. Its headers are the same in each log format. So if the format switches
-   * between an attempt and its retry, the cluster still recognises the retry as a duplicate.
+   * @internal Creates the message for a job. The headers do not depend on the log format. So if the format switches
+   * before the request is retried, the cluster still recognises the retry as a duplicate.
    */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // Passing a `Message` as data is a mistake. Throw only if that message has a job name. Without a name it only
-    // causes a warning, because released versions accept it as data.
+    // Passing a `Message` as data is a mistake. Throw if that message has a job name. An unnamed message only causes a
+    // warning, because released versions accept it as data.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
@@ -243,7 +270,7 @@ export class Message<Result = unknown> {
     return message;
   }
 
-  /** @internal Takes over the changes of `headers`. */
+  /** @internal Rebuilds the header options from `headers`. Call it after changing `headers`. */
   updateHeaders(): void {
     this.#headerOptions = headerOptions(this.headers);
   }
@@ -252,7 +279,7 @@ export class Message<Result = unknown> {
     return typeof this.#body === "string" ? Buffer.from(this.#body) : this.#body;
   }
 
-  /** @internal The options of its `PUBLISH`, without the id. */
+  /** @internal The options of the message's `PUBLISH` command, without `--id`. */
   get lineOptions(): string {
     return this.#headerOptions + this.#options;
   }
@@ -262,7 +289,10 @@ export class Message<Result = unknown> {
     return Buffer.byteLength(this.#body);
   }
 
-  /** @internal What a node counts towards the limit of a batch, without the id. It adds a header for `maxDeliveries`. */
+  /**
+   * @internal The bytes that a node counts towards the size limit of a batch: the body, the key and the headers,
+   * but not the id. This includes the header that the node adds for `maxDeliveries`.
+   */
   get contentBytes(): number {
     const { key, maxDeliveries } = this.given.options;
     let texts = `${key ?? ""}${maxDeliveries ? `job-max-deliveries${maxDeliveries}` : ""}`;
@@ -276,8 +306,8 @@ export class Message<Result = unknown> {
   }
 
   /**
-   * @internal Returns the message's command. For a job that is `ENQUEUE`, unless `isPublished` is set. If `isSole`
-   * is set, a duplicate of the job makes the cluster refuse the whole batch.
+   * @internal Returns the message's command: `ENQUEUE` for a job, and `PUBLISH` for any other message or if
+   * `isPublished` is set. With `isSole`, the cluster refuses the whole batch if the job is a duplicate.
    */
   encode(id: string | undefined, isPublished = false, isSole = false): Commands {
     const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;
@@ -289,7 +319,10 @@ export class Message<Result = unknown> {
 
 shareClasses({ Message });
 
-/** @internal Returns a promise only if some message is not `ready`. */
+/**
+ * @internal Returns a promise that waits for the `ready` promises of all messages, or `undefined` if no message has
+ * one.
+ */
 export function allReady(messages: Message[]): Promise<unknown> | undefined {
   return messages.some((of) => of.ready) ? Promise.all(messages.map((of) => of.ready)) : undefined;
 }
@@ -350,7 +383,10 @@ export class StoredRecord<Data = unknown> {
     return this.#base64 === undefined ? Buffer.from(this.text) : Buffer.from(this.#base64, "base64");
   }
 
-  /** The value that was sent. A message without a `content-type` is text, unless it is a JSON object or array. */
+  /**
+   * The decoded value. A message without a `content-type` is returned as a string, unless its body is a JSON object
+   * or array.
+   */
   get data(): Data {
     this.#decoded ??= [decoded(typeOf(this.headers), this.text, this.#base64)];
     return this.#decoded[0] as Data;
@@ -358,8 +394,8 @@ export class StoredRecord<Data = unknown> {
 }
 
 /**
- * Returns the text in a body that came as Base64. A node sends a large text with many control characters in that
- * form. Other bytes have no text.
+ * Decodes a Base64 body as UTF-8 text, or returns "" if it is not valid UTF-8. A node sends even text as Base64 if
+ * the text is large and has many control characters.
  */
 function textIn(base64: string): string {
   const bytes = Buffer.from(base64, "base64");

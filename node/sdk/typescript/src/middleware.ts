@@ -13,32 +13,34 @@ export interface NewJob {
   readonly name: string | undefined;
   /** The job's data. It is encoded already, so changing it does not affect the job. */
   readonly data: unknown;
-  /** Change them before `next`. The handler sees them as `job.headers`. */
+  /** The job's headers. To change them, do so before calling `next`. The handler reads them as `job.headers`. */
   readonly headers: Record<string, string>;
 }
 
 /**
- * Runs at a job's last failure, at least once, and is awaited for 30 s. If the job's worker has crashed or timed out,
- * any worker of the queue runs it, with `JobCrashed`. After `InvalidData`, `job.data` can be anything.
+ * A hook that runs at least once when a job fails for the last time. The worker awaits it for up to 30 s. If the
+ * job's worker has crashed or timed out, any worker of the queue runs the hook, and `error` is `JobCrashed`. If
+ * `error` is `InvalidData`, `job.data` can be anything.
  */
 export type DeadHook<Data = unknown> = (job: Job<Data>, error: Error) => unknown;
 
 export interface Middleware {
   /**
-   * A middleware replaces an earlier one of the same name, so reloading a module does not add it twice. By default
-   * it has no name.
+   * Adding a middleware replaces an earlier middleware of the same name, so reloading a module does not add it
+   * twice. By default a middleware has no name.
    */
   name?: string;
   /**
-   * Surrounds each enqueue. Call `next` once, or throw to refuse the job. For a job of `message`, `enqueueMany` or
-   * `job.enqueue`, `next` resolves before the job is stored.
+   * Wraps each enqueue. Call `next` once, or throw to refuse the job. If the job comes from `queue.message`,
+   * `queue.enqueueMany` or `job.enqueue`, `next` resolves before the job is stored.
    */
   enqueue?(job: NewJob, next: () => Promise<void>): unknown;
   /**
-   * Surrounds each attempt. `next` runs the handler. If this method returns anything but `undefined`, that value
-   * replaces the result. To skip the handler, return such a value without calling `next`. A method that neither
-   * calls `next` nor returns a value fails the attempt. `next` also rejects with `Defer` and `Sleeping`, which are
-   * not failures: throw them again.
+   * Wraps each attempt. `next` runs the handler. If this method returns a value other than `undefined`, that value
+   * becomes the job's result. To skip the handler, return a value without calling `next`. If this method neither
+   * calls `next` nor returns a value, the attempt fails.
+   *
+   * `next` can also reject with `Defer` or `Sleeping`. These are not failures, so rethrow them.
    */
   attempt?(job: Job, next: () => Promise<unknown>): unknown;
   /** Runs at each job's last failure, after the hooks of its task and its worker. */
@@ -88,12 +90,15 @@ export function aroundAttempt(job: Job, handler: (job: Job) => unknown, all = us
   return middleware.attempt ? layer((next) => middleware.attempt?.(job, next), inner) : inner();
 }
 
-/** @internal Whether `aroundEnqueue` has anything to do. */
+/**
+ * @internal Returns whether enqueues must pass through `aroundEnqueue`: tracing is on, or a middleware has an
+ * `enqueue` method.
+ */
 export function watchesEnqueues(): boolean {
   return isTracing() || used.all.some((middleware) => middleware.enqueue);
 }
 
-/** @internal Runs the producer's span and the middleware around `commit`. */
+/** @internal Calls `commit` inside the enqueue middleware and the producer's tracing span. */
 export function aroundEnqueue<T extends { id: string | undefined }>(
   message: Message,
   operation: "send" | "create",

@@ -1,6 +1,6 @@
 /**
- * Jobs that exist if, and only if, a transaction of PostgreSQL or SQLite commits. `enqueue(data, { tx })` writes a
- * row to the table `wiber_outbox`, and a `Relay` moves the rows to the cluster.
+ * The transactional outbox: a job is enqueued if, and only if, a PostgreSQL or SQLite transaction commits.
+ * `enqueue(data, { tx })` writes a row to the table `wiber_outbox`, and a `Relay` moves the rows to the cluster.
  */
 
 export { adapter, type Database, type Dialect, type TxOption, type Value } from "./outbox/drivers.js";

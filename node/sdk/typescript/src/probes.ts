@@ -7,19 +7,20 @@ import { running } from "./signals.js";
 export interface ProbeOptions {
   /** The address to listen at. The default is all addresses of the machine. */
   host?: string;
-  /** The workers to answer for. The default is all that run in the process. */
+  /** The workers that the probes check. The default is all workers that run in this process. */
   workers?: readonly { alive: boolean; joined: boolean }[];
 }
 
 export interface Probes {
-  /** The port that the system has chosen, if 0 was given. */
+  /** The port that the server listens on. Useful if you passed 0 to let the system choose. */
   port: number;
   close(): void;
 }
 
 /**
- * Serves `GET /alive` and `GET /ready`. They answer 200 if there are workers and each is `alive`, or `joined`, and else
- * 503. The server keeps no process alive.
+ * Serves `GET /alive` and `GET /ready`. `/alive` answers 200 if every worker is `alive`, and `/ready` answers 200
+ * if every worker is `joined`. Otherwise, or if there are no workers, they answer 503. The server does not keep the
+ * process alive.
  */
 export async function serveProbes(port: number, { host, workers, ...others }: ProbeOptions = {}): Promise<Probes> {
   refuseOthers(others, "serveProbes");

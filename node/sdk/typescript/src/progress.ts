@@ -11,7 +11,10 @@ const PERIOD_MS = 1_000;
 const textBytes = new Uint8Array(256);
 const encoder = new TextEncoder();
 
-/** Returns the progress as the cluster stores it. */
+/**
+ * Validates a progress report, rounds the fraction to six decimals, and truncates the text to 256 bytes, as the
+ * cluster would.
+ */
 export function progressFrom(given: number, text: string | undefined): JobProgress {
   const fraction = Math.round(given * 1e6) / 1e6;
   if (!(typeof given === "number" && fraction >= 0 && fraction <= 1))
@@ -20,7 +23,7 @@ export function progressFrom(given: number, text: string | undefined): JobProgre
   return { fraction, text: whole.slice(0, encoder.encodeInto(whole, textBytes).read) || null };
 }
 
-/** Sends a `STEP` with these further options, and returns its answer. */
+/** Sends a `STEP` command with `options` appended, and returns the node's answer. */
 type Send = (options: string) => Promise<string>;
 
 export class Reporter {
@@ -37,7 +40,10 @@ export class Reporter {
     if (!this.#isRepeating) void this.#repeat();
   }
 
-  /** Calls `send`, and adds any progress that is not stored yet to that request, which saves a commit. */
+  /**
+   * Calls `send`, passing the newest progress as options if it is not stored yet. The progress then needs no commit
+   * of its own.
+   */
   async along(send: Send): Promise<string> {
     const sent = this.#newest;
     if (!sent || sent === this.#stored) return send("");
@@ -63,7 +69,7 @@ export class Reporter {
     try {
       await this.along((options) => this.send(options + flag));
     } catch (error) {
-      // Do not warn of an outage or the loss of the job, because the lease reports those already.
+      // Log an outage or a lost job only at the info level, because the lease already warns of both.
       const isKnown = ["", "receipt_expired", "cancelled", "no_group"].includes(codeOf(error));
       (isKnown ? log.info : log.warnOnce)(`the progress of a job is not stored: ${error}`);
     }

@@ -29,34 +29,46 @@ import { pieces, type Stored, store } from "./store.js";
 import { newTask, type Task, type TaskOptions } from "./task.js";
 
 const MAX_PAGE = 1_000;
-/** Whether `enqueue` is calling `message`. It then runs the middleware itself, around the commit. */
+/**
+ * True while `enqueue` calls `message`. `message` then skips the middleware, because `enqueue` runs it around the
+ * commit.
+ */
 let isEnqueueing = false;
 
 /**
- * A setting that is left out stays as it is. The defaults below apply only to a new queue. A rate is a text such as
- * `10/s` or `500/15m`; "none" removes a limit.
+ * An omitted setting keeps its current value. The defaults below apply only to a new queue. A rate is a string such
+ * as `10/s` or `500/15m`. "none" removes a limit.
  */
 export interface QueueOptions {
   /** The client of the queue's cluster. The default is `defaultClient()`, which reads `WIBER_ADDR`. */
   client?: Client;
   /** With "key", the jobs of a key run one after the other. The default is "none". */
   order?: "key" | "none";
-  /** The attempts before a job becomes a dead letter. The default is 10. */
+  /** The maximum number of attempts. If they all fail, the job becomes a dead letter. The default is 10. */
   maxDeliveries?: number;
-  /** The delays after the first and further failures; the last one repeats. The default is 1 s, 5 s, 30 s, 2 min, 10 min, 30 min, 1 h. */
+  /**
+   * The retry delays after the first failure, the second failure, and so on. The last delay repeats. The default is
+   * 1 s, 5 s, 30 s, 2 min, 10 min, 30 min, 1 h.
+   */
   backoffMs?: number[];
-  /** Each delay of the backoff is longer by up to this share of it, from 0 to 1. The default is 0.25. */
+  /** Lengthens each backoff delay by up to this fraction, from 0 to 1. The default is 0.25, which adds up to 25%. */
   jitter?: number;
-  /** A job whose worker is silent for so long is delivered again. It does not limit a handler's time. The default is 30 s. */
+  /**
+   * If the cluster hears nothing from a job's worker for this long, it redelivers the job. This does not limit how
+   * long a handler can run. The default is 30 s.
+   */
   ackTimeoutMs?: number;
-  /** With "hold" and `order: "key"`, a dead job holds back the later jobs of its key. The default is "dead_letter". */
+  /**
+   * With "hold" and `order: "key"`, a dead job blocks the later jobs with the same key. The default is
+   * "dead_letter".
+   */
   onExhausted?: "dead_letter" | "hold";
   /**
-   * The number of leading dot-separated parts of a key that name its lane. The lanes share the workers. The default
-   * is no lanes.
+   * How many dot-separated parts at the start of a key form the lane's name. With 1, the key `acme.42` is in the
+   * lane `acme`. The lanes share the workers. The default is no lanes.
    */
   lanes?: number;
-  /** How many attempts start in a time, over all workers, such as "10/s". The default is no limit. */
+  /** The maximum rate of attempts across all workers, such as "10/s". The default is no limit. */
   rate?: string;
   /** How many jobs run at once, over all workers. The default is no limit. */
   maxRunning?: number | "none";
@@ -64,18 +76,21 @@ export interface QueueOptions {
   laneRate?: string;
   /** Like `maxRunning`, for each lane. It needs `lanes`. The default is no limit. */
   laneMaxRunning?: number | "none";
-  /** The data and the attempts of an ended job are kept so long. The default is an hour. */
+  /** How long the cluster keeps a job's data and attempts after the job has ended. The default is an hour. */
   keepDoneMs?: number;
-  /** Each result is kept so long, by default an hour. With 0, the jobs of this object store none. */
+  /**
+   * How long the cluster keeps each job's result. The default is an hour. With 0, jobs enqueued through this
+   * `Queue` object store no result.
+   */
   keepResultMs?: number;
 }
 
 export interface LaneSettings {
   /** The lane's share of the workers, relative to other lanes. The default is 1. */
   weight?: number;
-  /** How many of its attempts start in a time, such as "10/s". The default is the queue's `laneRate`. */
+  /** The maximum rate of attempts in this lane, such as "10/s". The default is the queue's `laneRate`. */
   rate?: string;
-  /** How many of its jobs run at once. The default is the queue's `laneMaxRunning`. */
+  /** The maximum number of this lane's jobs that run at once. The default is the queue's `laneMaxRunning`. */
   maxRunning?: number | "none";
   /** With `true`, none of its jobs starts. The default is `false`. */
   paused?: boolean;
@@ -100,7 +115,7 @@ export interface ListedJob {
   attempt: number;
   error: string | null;
   worker: string | null;
-  /** Whether a retrying job only sleeps in a wait or a join. */
+  /** True if the job has the state "retrying" only because it sleeps in a wait or a join. */
   sleeping?: boolean;
 }
 
@@ -113,7 +128,10 @@ interface Step extends Steered {
   next?: string | null;
 }
 
-/** A job queue. Its first use creates it. The first enqueue, worker or schedule applies the settings that the code has changed. */
+/**
+ * A job queue. The cluster creates the queue on first use. If you change a setting in the code, the first enqueue,
+ * worker or schedule applies the change.
+ */
 export class Queue<Data = unknown, Result = unknown> {
   readonly name: string;
   /** @internal */
@@ -155,26 +173,32 @@ export class Queue<Data = unknown, Result = unknown> {
     return this.#client ?? defaultClient();
   }
 
-  /** Creates the queue now, or applies all given settings, even where an operator has changed them. */
+  /**
+   * Creates the queue now. If it exists, applies all settings passed to the constructor, and so overwrites an
+   * operator's changes to them.
+   */
   async declare(): Promise<void> {
     await this.client.cluster.declarations.apply(this.declaration);
   }
 
   /**
-   * Defines a task whose data a schema checks and converts. `new Worker(queue, [task])` runs it. Stored jobs know their
-   * task by its name, so keep that when you rename the function.
+   * Defines a task with a schema that validates and converts its data. `new Worker(queue, [task])` runs the task.
+   * Stored jobs refer to their task by `name`, so keep `name` unchanged when you rename the function.
    */
   task<Input, Output, Returned>(
     name: string,
     handler: (data: Output, job: Job) => Returned,
     options: TaskOptions<Json<Input>> & {
-      /** Any Standard Schema. It gets the data as JSON carries it, at the enqueue and in the worker. The default is no check. */
+      /**
+       * Any Standard Schema. It validates the data after a JSON round trip, both at enqueue and in the worker. The
+       * default is no check.
+       */
       schema: Schema<Input, Output>;
     },
   ): Task<Input, Returned, Output>;
   /**
-   * Defines a task whose data is plain JSON. `new Worker(queue, [task])` runs it. Stored jobs know their task by its name,
-   * so keep that when you rename the function.
+   * Defines a task whose data is plain JSON. `new Worker(queue, [task])` runs the task. Stored jobs refer to their
+   * task by `name`, so keep `name` unchanged when you rename the function.
    */
   task<Input = void, Returned = unknown>(
     name: string,
@@ -185,12 +209,15 @@ export class Queue<Data = unknown, Result = unknown> {
     return newTask(this, name, handler, options);
   }
 
-  /** @internal Returns a job that no middleware has seen. */
+  /** @internal Creates a job's message without running the middleware. */
   draft(data: unknown, options: JobOptions): Message {
     return validating(() => Message.job(this.name, this.declaration, this.#keepResultMs, data, options));
   }
 
-  /** Returns a job for `enqueueMany`, `job.enqueue`, `job.join` or `Client.batch`. */
+  /**
+   * Creates a job's message without storing it. Pass it to `enqueueMany`, `job.enqueue`, `job.join` or
+   * `Client.batch`.
+   */
   message(data: Data, options: JobOptions = {}): Message<Result> {
     const message = this.draft(data, options) as Message<Result>;
     if (isEnqueueing || !watchesEnqueues()) return message;
@@ -200,14 +227,17 @@ export class Queue<Data = unknown, Result = unknown> {
     return message;
   }
 
-  /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. Inside `job.step`, it is stored with the step. */
+  /**
+   * Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` accepts. Inside `job.step`, the job is
+   * stored together with the step.
+   */
   async enqueue(data: Data, { tx, ...options }: JobOptions & TxOption = {}): Promise<JobHandle<Result>> {
     const { client } = this;
     const { cluster } = client;
     const held = tx === undefined && stepFor(cluster)?.hold([this.message(data, options)]);
     if (held) return new JobHandle(cluster, this.name, (await held)[0] as Stored);
-    // Pass the job through `message` and `Client.batch`, because programs override both. A task's data is encoded
-    // already, and skips `message`.
+    // Call `this.message` and `Client.batch` instead of storing the job directly, because some programs override these
+    // methods. A task's data is already encoded, so it skips `message`.
     let message: Message;
     try {
       isEnqueueing = true;
@@ -225,8 +255,12 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Adds any number of jobs in their order. Each is its data, which gets `options`, or comes from `message`. A duplicate
-   * does not refuse the others. Many jobs take several commits, so an error lists those that were `enqueued` before it.
+   * Adds any number of jobs, in order. Each item is either a job's data or a message from `queue.message`.
+   * `options` applies to the data items, and cannot be combined with messages. If one job is a duplicate, the
+   * others are still stored.
+   *
+   * A long list needs several commits. If one fails, the error's `enqueued` lists the jobs that were stored before
+   * the failure.
    */
   async enqueueMany(
     jobs: Iterable<Data | Message>,
@@ -263,12 +297,12 @@ export class Queue<Data = unknown, Result = unknown> {
     return enqueued;
   }
 
-  /** Returns a handle for the newest job with this id, which any program may have enqueued. */
+  /** Returns a handle for the newest job with this id, even if another program enqueued it. */
   job(id: string | number): JobHandle<Result> {
     return new JobHandle(this.client.cluster, this.name, { id: word(id, "an id"), duplicate: false });
   }
 
-  /** Returns the number of jobs in each state, with the sleeping ones apart from the retrying ones. */
+  /** Returns the number of jobs in each state. Sleeping jobs are counted separately from retrying jobs. */
   counts(options: { sleeping: true }): Promise<Record<JobStatus, number>>;
   /** Returns the number of jobs in each state. A sleeping job counts as retrying. */
   counts(): Promise<Record<JobState, number>>;
@@ -282,7 +316,10 @@ export class Queue<Data = unknown, Result = unknown> {
     return { ...counts, delayed, ...(options?.sleeping && { sleeping, retrying: counts.retrying - sleeping }) };
   }
 
-  /** Lists up to `limit` jobs, by default 100, `after` an offset. Delayed jobs are listed only by their state. */
+  /**
+   * Lists up to `limit` jobs (by default 100), starting after the offset `after`. Delayed jobs are listed only with
+   * `state: "delayed"`.
+   */
   jobs(query: { state: "delayed"; limit?: number }): Promise<DelayedJob[]>;
   jobs(query?: { state?: Exclude<JobState, "delayed">; after?: number; limit?: number }): Promise<ListedJob[]>;
   async jobs(query: { state?: JobState; after?: number; limit?: number } = {}): Promise<(ListedJob | DelayedJob)[]> {
@@ -306,7 +343,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return found.slice(0, limit);
   }
 
-  /** Runs the delayed and retrying jobs that meet a filter now, and the dead ones again. */
+  /** Retries the jobs that match `filter`. Delayed and retrying jobs become due now, and dead jobs run again. */
   retryMatching(filter: JobFilter): Promise<Steered> {
     return this.#steer("retry", filter);
   }
@@ -329,7 +366,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return total;
   }
 
-  /** Yields the pages of a search. A queue that does not exist yet has none. */
+  /** Yields the pages of a search. Yields nothing if the queue does not exist yet. */
   async *#steps(options: object, changes: boolean): AsyncGenerator<Step> {
     const { cluster } = this.client;
     const asking = { changes, reads: !changes, older: NO_OLDER_FORM, cluster: "" };
@@ -377,7 +414,10 @@ export class Queue<Data = unknown, Result = unknown> {
     });
   }
 
-  /** Lets the cluster enqueue a job at regular times. Replaces this queue's schedule of the same name. */
+  /**
+   * Creates a schedule, so that the cluster enqueues a job at regular times. If this queue already has a schedule
+   * with this name, replaces it.
+   */
   async schedule(name: string, options: ScheduleOptions<Data>): Promise<void> {
     await this.#schedules.set(name, options);
   }
@@ -392,7 +432,10 @@ export class Queue<Data = unknown, Result = unknown> {
     return this.#schedules.list();
   }
 
-  /** Leaves out the runs of a schedule until it is resumed. Declaring it again does not resume it. */
+  /**
+   * Pauses a schedule: its runs are skipped until `resumeSchedule` is called. Declaring the schedule again does not
+   * resume it.
+   */
   async pauseSchedule(name: string): Promise<void> {
     await this.#schedules.steer(name, { pause: true });
   }
@@ -401,7 +444,7 @@ export class Queue<Data = unknown, Result = unknown> {
     await this.#schedules.steer(name, { resume: true });
   }
 
-  /** Enqueues the job of a schedule now, also if that is paused. */
+  /** Enqueues a schedule's job now, even if the schedule is paused. */
   async runSchedule(name: string): Promise<JobHandle<Result>> {
     return new JobHandle(this.client.cluster, this.name, await this.#schedules.run(name));
   }

@@ -4,10 +4,13 @@ import { JobCancelled, JobFailed, JobLost, ResultMissing } from "./errors.js";
 import { escaped, refuseOthers, unix, word } from "./line.js";
 import { decoded, type Encoded } from "./message.js";
 
-/** The state of a job. In this type, a sleeping job counts as retrying; `JobStatus` tells them apart. */
+/** The state of a job. This type reports a sleeping job as "retrying". `JobStatus` has a separate "sleeping" state. */
 export type JobState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
 
-/** The state in a job's details. A sleeping job waits for a signal, a time or its children, and holds no worker. */
+/**
+ * The state in a job's details. A sleeping job waits for a signal, a time or its children, and does not occupy a
+ * worker.
+ */
 export type JobStatus = JobState | "sleeping";
 
 export interface JobProgress {
@@ -16,7 +19,7 @@ export interface JobProgress {
   text: string | null;
 }
 
-/** The children of one join. `open` counts those that have not ended. */
+/** The number of a join's children in each state. `open` counts the children that have not ended. */
 export type ChildCounts = Record<"total" | "open" | "done" | "dead" | "cancelled" | "lost", number>;
 
 /** A step, a wait or a join. Times are milliseconds since the Unix epoch. */
@@ -24,8 +27,8 @@ export interface JobStep {
   name: string;
   kind: "step" | "wait" | "join";
   /**
-   * "open" is a wait or join that the handler has not passed yet. "early" is a signal that has arrived before its
-   * wait.
+   * "open" means that the handler has reached this wait or join, but has not continued past it. "early" means that
+   * a signal arrived before the handler began to wait for it.
    */
   state: "done" | "timed_out" | "open" | "early";
   startedMs: number;
@@ -40,7 +43,7 @@ export interface Attempt {
   workerVersion?: string;
   workerHost?: string;
   startedMs: number;
-  /** `null` while the attempt runs, like `outcome`. */
+  /** `endedMs` and `outcome` are `null` while the attempt runs. */
   endedMs: number | null;
   outcome:
     | "done"
@@ -60,7 +63,7 @@ export interface Attempt {
 interface JobFacts {
   id: string;
   name: string | null;
-  /** `null` once the job's data has gone, like `text`. */
+  /** `key` and `text` are `null` after the job's data was deleted. */
   key: string | null;
   text: string | null;
   state: JobStatus;
@@ -82,16 +85,19 @@ interface JobFacts {
   dueMs?: number;
   endedMs?: number;
   progress?: JobProgress;
-  /** The wait or join in which the job sleeps. */
+  /** The wait or join that a sleeping job is waiting on. */
   sleepsIn?: JobStep;
 }
 
-/** A job in a list. `text`, `result` and `error` are cut to 200 characters, and the attempts lack their errors. */
+/**
+ * A job as it appears in a list. `text`, `result` and `error` are truncated to 200 characters, and `attempts` omits
+ * the errors.
+ */
 export interface JobSummary extends JobFacts {
   result: string | null;
 }
 
-/** All that the cluster knows of a job. Times are milliseconds since the Unix epoch. */
+/** The full details of a job. Times are milliseconds since the Unix epoch. */
 export interface JobRecord<Result = unknown> extends JobFacts {
   /** The value that was enqueued. */
   data: unknown;
@@ -99,7 +105,7 @@ export interface JobRecord<Result = unknown> extends JobFacts {
   result: Result | null;
   /** The job's steps without their values. `handle.steps()` also returns the values. */
   steps: JobStep[];
-  /** The job whose join has this one as a child. */
+  /** If this job is a child of a join: the parent job, the join's name, and this job's position in the join. */
   parent?: { queue: string; id: string; join: string; position: number };
   /** Why a job with steps makes no progress, for example because the queue of its children has no worker. */
   heldUp?: string;
@@ -110,7 +116,7 @@ export interface JobFilter {
   state?: JobStatus;
   name?: string;
   key?: string | number;
-  /** The job has exactly this unique name. Dead and ended jobs match only if `state` asks for them. */
+  /** Matches jobs with exactly this unique name. Dead and ended jobs match only if `state` selects them. */
   unique?: string | number;
   /** The job's id, name, key, data, result or an error contains this text. */
   find?: string;
@@ -118,7 +124,10 @@ export interface JobFilter {
   since?: Date;
 }
 
-/** How many jobs were retried or cancelled. A dead job is `skipped` if another job has its unique name. */
+/**
+ * The outcome of `retryMatching` or `cancelMatching`. `count` is the number of jobs that were retried or cancelled.
+ * `skipped` counts the dead jobs that were not retried because another job now has their unique name.
+ */
 export interface Steered {
   count: number;
   skipped: number;
@@ -158,7 +167,10 @@ export interface JobRef {
   offset: number | undefined;
 }
 
-/** @internal Returns the words that name a job in a command for this cluster. */
+/**
+ * @internal Returns the command arguments that identify a job: its queue, its id, and `--serial`. The serial is
+ * left out unless the job belongs to the cluster `current`.
+ */
 export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
   // A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is twice
   // the offset.
@@ -166,7 +178,7 @@ export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current:
   return `${queue} ${beforeId}${id}${known && cluster === current ? ` --serial ${known}` : ""}`;
 }
 
-/** @internal Renames the keys of a document, and of the documents in its lists. */
+/** @internal Converts an object's keys from snake case to camel case. Also converts the objects inside its arrays. */
 export function camelCased<T>(document: object): T {
   const entries = Object.entries(document).map(([name, value]) => [
     name.replace(/_(.)/g, (_, letter) => letter.toUpperCase()),
@@ -176,8 +188,8 @@ export function camelCased<T>(document: object): T {
 }
 
 /**
- * @internal Like `decoded`, but tolerates invalid JSON, so that a job that has failed because of it can still be
- * shown.
+ * @internal Like `decoded`, but returns invalid JSON as text instead of throwing. A job that failed because of
+ * invalid JSON can then still be shown.
  */
 export function readable(...[type, text, base64]: Parameters<typeof decoded>): unknown {
   try {
@@ -216,7 +228,10 @@ export function outcomeOf(name: string, job: JobFields): unknown {
   throw new ResultMissing(`${name} is unknown or has ended, and its result has expired or was not kept`);
 }
 
-/** @internal Returns a step as the cluster will return it. */
+/**
+ * @internal Returns an encoded step value as it appears in a node's answer: `content_type`, plus `text` or
+ * `base64`.
+ */
 export function fieldsOf([content_type, body]: Encoded): StepFields {
   const bytes = Buffer.from(body);
   const value = typeof body === "string" ? { text: bytes.toString() } : { base64: bytes.toString("base64") };
@@ -244,7 +259,7 @@ export async function allSteps(
   return steps;
 }
 
-/** @internal Says how far a job is, for the message of a timeout. */
+/** @internal Describes a job's state for a timeout error, such as "it is sleeping in approval". */
 export function progressOf({ state, error, sleeps_in, held_up }: JobFields): string {
   const detail = sleeps_in ? ` in ${sleeps_in.name}` : error ? ` after ${error}` : "";
   return `it is ${state ?? "not stored"}${detail}${held_up ? `; ${held_up}` : ""}`;

@@ -1,4 +1,7 @@
-/** What a worker does when the cluster refuses the messages of a finish or a step. Both follow the same rules. */
+/**
+ * Classifies the errors that a worker receives when the cluster refuses the messages of a step, or of the request
+ * that finishes a job. The same rules apply to both.
+ */
 
 import type { Part } from "./batch.js";
 import { Denied, OutcomeUnknown, Refused, Unavailable } from "./errors.js";
@@ -13,8 +16,8 @@ export function isIdTaken(error: unknown): boolean {
 }
 
 /**
- * Returns whether the error, such as a full disk or a missing right, would also hit the next job. The worker then
- * waits.
+ * Returns whether the next job would fail with the same error, such as a full disk or a missing permission. If so,
+ * the worker waits instead of failing the job.
  */
 export function lacksRoom(error: unknown): boolean {
   if (error instanceof Refused) return NO_ROOM.test(error.message) || error instanceof Denied;
@@ -22,8 +25,8 @@ export function lacksRoom(error: unknown): boolean {
 }
 
 /**
- * Returns whether a retry cannot succeed. That includes an unknown outcome: these requests are safe to repeat, so
- * their outcome is unknown only if an id has expired.
+ * Returns whether retrying the request cannot succeed. This includes `OutcomeUnknown`. A finish or a step is safe
+ * to repeat, so it fails with that error only if a message id has expired.
  */
 export function isHopeless(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
@@ -38,7 +41,10 @@ export function repeatsId(parent: { topic: string; id: string }, children: Part[
   return new Set(named.map(({ topic, id }) => `${topic} ${id}`)).size < named.length;
 }
 
-/** Removes the message whose id is taken, and logs that. Returns whether the error names such a message. */
+/**
+ * If `error` says that a message's id is already in use, removes that message from `parts` and logs the removal.
+ * Returns whether a message was removed.
+ */
 export function leaveOut(title: string, parts: Part[], error: unknown): boolean {
   if (!(error instanceof Refused && isIdTaken(error))) return false;
   const [part] = parts.splice(error.index ?? placeOf(parts, error) ?? parts.length, 1);
@@ -50,16 +56,16 @@ export function leaveOut(title: string, parts: Part[], error: unknown): boolean 
 function placeOf(parts: Part[], { code, message: text }: Refused): number | undefined {
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
-  // Find the messages that the refusal can mean. Unless it names an id, only plain messages qualify: the cluster skips
-  // a duplicate job, and does not refuse it.
+  // Find the messages that could have caused the refusal. `id_conflict` names the id. Any other refusal must be about a
+  // plain message, because the cluster skips a duplicate job instead of refusing it.
   const canBeMeant = ({ id, message }: Part) =>
     id && (code === "id_conflict" ? text.startsWith(`id_conflict ${id}: `) : !message.declaration);
   return parts.filter(canBeMeant).length === 1 ? parts.findIndex(canBeMeant) : undefined;
 }
 
 /**
- * Returns whether the error means that the worker no longer has its job. A missing group means that only if it is
- * the group of the job's own `queue`. The missing queue could also be that of a job that the handler enqueues.
+ * Returns whether the error means that the worker has lost its job. `no_group` counts only if it names the job's
+ * own `queue`, because it can also refer to a queue that the handler enqueues to.
  */
 export function endsDelivery(error: unknown, queue: string): boolean {
   if (!(error instanceof Refused)) return false;

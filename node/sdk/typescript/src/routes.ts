@@ -1,4 +1,4 @@
-/** Finds the function for a job: a worker's one handler, or the task with the job's name. */
+/** Selects the function that runs a job: the worker's single handler, or the task with the job's name. */
 
 import { UnknownTask } from "./errors.js";
 import type { Job } from "./job.js";
@@ -10,8 +10,8 @@ import type { AnyTask } from "./task.js";
 export interface Route {
   handler(job: Job): unknown;
   /**
-   * Whether the handler is a task. A task gets errors where a plain handler gets only warnings, such as for a
-   * result that JSON would damage.
+   * Whether the handler is a task. Tasks are checked more strictly. For example, a result that JSON would damage is
+   * an error for a task, but only a warning for a plain handler.
    */
   isTask: boolean;
   maxRunMs?: number;
@@ -30,7 +30,7 @@ export function checkHook(hook: unknown): DeadHook | undefined {
   return hook as DeadHook | undefined;
 }
 
-/** Returns the routes by name, and the route of all other jobs. */
+/** Returns the route of each task by name, and the fallback route for all other jobs. */
 export function routesOf(queue: string, work: unknown): [named: Map<string, Route>, other: Route] {
   const named = new Map<string, Route>();
   if (!Array.isArray(work)) {

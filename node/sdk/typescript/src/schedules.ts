@@ -12,7 +12,7 @@ import type { Stored } from "./store.js";
 
 /** It needs `cron` or `everyMs`. */
 export interface ScheduleOptions<Data> {
-  /** When it runs, such as "0 3 * * *" for each day at 03:00. */
+  /** A cron expression, such as "0 3 * * *" for each day at 03:00. */
   cron?: string;
   /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
@@ -22,7 +22,7 @@ export interface ScheduleOptions<Data> {
   data?: Data;
   /** The key of each run's job. The default is none. */
   key?: string;
-  /** With "skip", a run is left out while the job of the last one has not ended. The default is "allow". */
+  /** With "skip", a run is skipped if the previous run's job has not ended yet. The default is "allow". */
   overlap?: "allow" | "skip";
   /** The name of each run's job, which selects its task. The default is none. */
   jobName?: string;
@@ -48,7 +48,10 @@ export interface Schedule {
   overlap: "allow" | "skip";
   jobName: string | null;
   paused: boolean;
-  /** Whether a worker has declared the schedule. It is `abandoned` if no connected worker declares it any more. */
+  /**
+   * `declared` is true if a worker has declared the schedule. `abandoned` is true if no connected worker declares
+   * it any more.
+   */
   declared: boolean;
   abandoned: boolean;
   nextRunMs: number;
@@ -73,7 +76,7 @@ export class Schedules {
     private readonly declaration: string,
   ) {}
 
-  /** `declared` says that a worker declares the schedule. */
+  /** Creates or replaces a schedule. `declared` is true if a worker sets it from a `cron` option. */
   async set(name: string, options: ScheduleOptions<unknown>, declared = false): Promise<void> {
     const [{ cluster, queue }, { cron, zone, everyMs, data, key, overlap, jobName: job, ...others }] = [this, options];
     refuseOthers(others, "a schedule");

@@ -1,4 +1,4 @@
-/** Checks data with a Standard Schema (standardschema.dev), as Zod, Valibot and ArkType make them. */
+/** Validates data with a Standard Schema (standardschema.dev), such as a Zod, Valibot or ArkType schema. */
 
 import { InvalidData } from "./errors.js";
 import { ofOtherVersion } from "./finality.js";
@@ -32,7 +32,10 @@ export function checkSchema(schema: Schema | undefined): void {
     throw new TypeError("a schema is a Standard Schema, such as one of Zod, Valibot or ArkType");
 }
 
-/** @internal Passes the schema's output to `then`, or throws `InvalidData`. Only an asynchronous schema costs a promise. */
+/**
+ * @internal Validates `data`, and passes the schema's output to `then`. Throws `InvalidData` if the data is
+ * invalid. Creates a promise only if the schema is asynchronous.
+ */
 export function validate<T>(
   schema: Schema,
   owner: string,

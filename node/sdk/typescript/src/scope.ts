@@ -1,4 +1,4 @@
-/** Tells in which step some code runs, so that the jobs that it enqueues are stored with that step. */
+/** Tracks which step the current code belongs to, so that the jobs it enqueues are stored with that step. */
 
 import type { Batch, Part } from "./batch.js";
 import { crypto } from "./builtins.js";
@@ -13,7 +13,10 @@ import type { Stored } from "./store.js";
 /** The context of a step's function, or of a join's iterable. The scope of a join has no `batch`. */
 export class Scope {
   state: "running" | "returned" | "stored" | "failed" = "running";
-  /** The names of the steps that have ended inside this scope. If the scope fails, these names are free again, too. */
+  /**
+   * The names of the nested steps that have ended inside this scope. If the scope fails, these names are released,
+   * so that the run can use them again.
+   */
   readonly names: string[] = [];
   /**
    * Whether the library has refused one of this scope's messages. A flag is needed because the user's code can
@@ -26,9 +29,9 @@ export class Scope {
    */
   listed: Batch | undefined;
   /**
-   * The messages that callbacks without a step's context have enqueued while this scope's code ran. Each maps to
-   * the batch that holds it for now: the job's finish, which is stored when the job ends. `adopt` moves them to the
-   * step.
+   * The messages that callbacks enqueued while this scope's code ran, but outside any step's async context. Each
+   * maps to its current batch, the job's finish, which is stored when the job ends. `adopt` moves the messages to
+   * the step's batch.
    */
   readonly loose = new Map<Part, Batch>();
   readonly outer: Scope | undefined = runningScope();
@@ -39,15 +42,18 @@ export class Scope {
     readonly batch?: Batch,
   ) {}
 
-  /** Whether later runs of the handler skip this scope's code, because this scope or an enclosing one is stored. */
+  /**
+   * Whether later runs of the handler skip this scope's code. That is the case once this scope or an enclosing
+   * scope is stored.
+   */
   get isSkipped(): boolean {
     return this.state === "stored" || Boolean(this.outer?.isSkipped);
   }
 
   async run<T>(work: () => T): Promise<Awaited<T>> {
     try {
-      // Wrap `work` in an async function, so that the `then` method of a promise that it returns also runs in this
-      // scope.
+      // Wrap `work` in an async function. If `work` returns a thenable, its `then` method is then called inside this
+      // scope too.
       const value = await current.run(this, async () => work());
       this.state = "returned";
       return value;
@@ -70,8 +76,8 @@ export class Scope {
   }
 
   /**
-   * Adds the jobs of a plain enqueue to this step. That happens before the first `await`, so the caller need not
-   * await the enqueue.
+   * Adds the jobs from `enqueue` or `enqueueMany` to this step's batch. They are added before the first `await`, so
+   * they are stored even if the caller does not await the enqueue.
    */
   async hold(messages: Message[]): Promise<Stored[]> {
     // Use random ids instead of the numbered ids of `newId`. These messages are stored only when the step ends, which
@@ -89,7 +95,7 @@ export class Scope {
   }
 }
 
-/** Returns the innermost scope that still runs. With `store`, only those of that job count. */
+/** Returns the innermost scope that is still running. If `store` is passed, ignores the scopes of other jobs. */
 export function runningScope(store?: StepStore): Scope | undefined {
   let scope = current.getStore();
   while (scope && (scope.state !== "running" || (store && scope.store !== store))) scope = scope.outer;
@@ -97,8 +103,9 @@ export function runningScope(store?: StepStore): Scope | undefined {
 }
 
 /**
- * Returns the running step with which a new message must be stored, if there is one. If `target` is a cluster, the
- * step's job must belong to that cluster. If `target` is a store, the step must belong to that store's job.
+ * Returns the running step that a new message belongs to, if any. The message must be stored together with that
+ * step. If `target` is a cluster, only steps of jobs in that cluster count. If `target` is a store, only steps of
+ * that store's job count.
  */
 export function stepFor(target: Cluster | StepStore): Scope | undefined {
   for (let scope = current.getStore(); scope; scope = scope.outer) {

@@ -14,8 +14,8 @@ import type { Worker } from "./worker.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /**
- * A second signal within this time is ignored as a copy. A signal to a process group arrives twice if `npm` passes
- * it on, too.
+ * A second signal within this time is ignored as a duplicate. A signal sent to a process group can arrive twice:
+ * once directly, and once forwarded by `npm`.
  */
 const ECHO_MS = 500;
 
@@ -43,11 +43,12 @@ let shutdown: Shutdown | undefined;
 const takers = () => [...running].filter((worker) => worker.takesSignals);
 
 /**
- * Recognises an exit hook such as `signal-exit`, by its source code, because such hooks have no other common mark.
+ * Returns whether `listener` is an exit hook such as `signal-exit`. It inspects the listener's source code, because
+ * exit hooks have nothing else in common.
  *
- * An exit hook counts the signal's listeners, and raises the signal again only if it is the only listener. So it
- * leaves the exit to this library. If the library took the hook for the program's own listener, the library would
- * in turn leave the exit to the hook, and the process would never end.
+ * An exit hook ends the process, by raising the signal again, only if it is the signal's only listener. So it waits
+ * for this library to end the process. If the library mistook the hook for the program's own listener, the library
+ * would wait for the hook, and the process would never end.
  */
 function isExitHook(listener: object): boolean {
   return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
@@ -63,10 +64,10 @@ function onSignal(signal: NodeJS.Signals): void {
     if (takers().length === 0) giveWay(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
-    // A further signal has arrived, and the program has no listener of its own. NestJS and others do this to end the
-    // process: they clean up, remove their listener, and raise the signal again. So the library takes over ending the
-    // process. If that was already the library's task, a second signal gets its default effect, unless it is only a
-    // copy.
+    // Another signal has arrived during the shutdown, and the program has no listener of its own. Frameworks such as
+    // NestJS end the process this way: they clean up, remove their listener, and raise the signal again. So the library
+    // now becomes responsible for ending the process. If it already was, let the signal kill the process, unless it is
+    // a duplicate within `ECHO_MS`.
     if (!shutdown.exits) shutdown.exits = true;
     else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
   }
@@ -95,8 +96,8 @@ function giveWay(signal: NodeJS.Signals): void {
 function setListening(isWanted: boolean): void {
   for (const signal of SIGNALS) {
     if (!isWanted) process.off(signal, state.listener);
-    // Prepend the listener, so that it runs first. Node removes a listener that was added with `once` when it calls
-    // that listener, so `programListens` would miss it later.
+    // Prepend the listener, so that it runs before the program's listeners. Node removes a `once` listener when it
+    // calls it. If such a listener ran first, `programListens` would not find it.
     else if (!process.listeners(signal).includes(state.listener)) process.prependListener(signal, state.listener);
   }
 }
@@ -111,7 +112,7 @@ export function register(worker: Running): void {
 
 export function unregister(worker: Running): void {
   running.delete(worker);
-  // Keep listening after a signal: the program may just have raised another one, and Node drops a signal whose last
-  // listener is removed before it is dispatched.
+  // After a signal, keep the listener installed. The program might just have raised another signal, and Node drops a
+  // pending signal if its last listener is removed.
   if (takers().length === 0 && !state.wasSignalled) setListening(false);
 }

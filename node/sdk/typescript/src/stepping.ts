@@ -1,8 +1,8 @@
 /**
- * Stores the steps of a delivered job in its cluster, under the job's receipt.
+ * Stores the steps of a delivered job in its cluster, using the job's receipt.
  *
  * Each request is safe to repeat. During an outage, requests wait instead of throwing, because the handler would
- * take the error for a failure of the step's own function.
+ * mistake the error for a failure of the step's function.
  */
 
 import type { Part } from "./batch.js";
@@ -32,30 +32,34 @@ import { endsDelivery, FULL_DISK, isIdTaken, lacksRoom, leaveOut, repeatsId } fr
 import { keyOf, type Piece, type StepStore } from "./steps.js";
 import { sleep } from "./time.js";
 
-/** The pause between two attempts, which also gives a new delivery the time to arrive. */
+/**
+ * The pause before a request is retried. If the receipt has expired, the pause also lets a redelivery with a new
+ * receipt arrive.
+ */
 const PAUSE_MS = 500;
 /**
- * How many times a step is sent before the refusal "a message id is taken" is final. A lagging node cannot say
- * which of the step's messages has the taken id, but a later answer may.
+ * How often a step is sent if the cluster refuses it for a duplicate message id, but does not say which message. A
+ * lagging node cannot identify the message, but a later answer might. After these tries, the refusal is final.
  */
 const UNCLEAR_TRIES = 5;
 const STAY_FORMAT = 6;
-/** The clusters whose nodes all know `STEP --stay`. */
+/** The clusters where every node supports `STEP --stay`. */
 const knowStay = new WeakSet<Cluster>();
 
 export class Stepping implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
-  /** Whether a wait or a join has ended the run, so that the handler's outcome does not count. */
+  /** True if a wait or a join has ended the run. The handler's result or error is then ignored. */
   isAnswered = false;
   /**
-   * The options of a wait or join whose sleep is postponed until the handler has ended. The worker keeps the job
-   * until then, and `fallAsleep` sends the request.
+   * The `STEP` options of a wait or join, if the job's sleep is postponed until the handler has ended. Until then
+   * the worker keeps the job. `fallAsleep` then sends the request with these options.
    */
   postponed: string | undefined;
   /**
-   * The steps that have run but are still waiting to be stored, for example for lack of space. Each maps to the
-   * error with which the job is rejected if the attempt is stopped during that wait.
+   * The steps that have run but are still waiting to be stored, for example because the disk is full. Each name
+   * maps to a `Reject` error. If the attempt is stopped during the wait, the worker rejects the job with that
+   * error.
    */
   readonly unstored = new Map<string, Reject>();
   readonly reporter = new Reporter((options) => this.#send(options));
@@ -179,9 +183,9 @@ export class Stepping implements StepStore {
   }
 
   /**
-   * Sends a wait or a join, which may put the job to sleep. For a job with a unique name or a key, `--stay`
-   * postpones the sleep until the handler has ended. If such a job slept at once, a cancellation would free its
-   * name and key while the handler's `finally` blocks still run.
+   * Sends a wait or a join, which can put the job to sleep. If the job has a unique name or a key, `--stay`
+   * postpones the sleep until the handler has ended. Otherwise, cancelling the sleeping job would release its name
+   * and key while the handler's `finally` blocks are still running.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
     const [{ lease }, { cluster }] = [this, this.shift];
@@ -223,8 +227,8 @@ export class Stepping implements StepStore {
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);
         if (codeOf(error) !== "receipt_expired" || body !== undefined) throw error;
-        // Ask why the receipt has expired. An earlier copy of this wait or join, whose answer was lost, may have ended
-        // the delivery.
+        // Ask why the receipt has expired. If this request is a retry, the first try might have ended the delivery,
+        // although its answer was lost.
         const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
         if (answer === "deferred" && !this.lease.takesReceipts) return "sleeping";
         if (answer !== "rejected") throw error;
@@ -244,7 +248,10 @@ export class Stepping implements StepStore {
     return (await this.shift.cluster.ask(commands, asking)).document();
   }
 
-  /** Repeats a request through outages and new deliveries. Throws its refusal, or the reason why the run is over. */
+  /**
+   * Calls `request`, and retries it after an outage or a redelivery. Throws if the cluster refuses the request, or
+   * if the run ends in the meantime.
+   */
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {

@@ -1,8 +1,9 @@
 /**
- * The steps, waits and joins of one run of a handler: which are skipped, and when the job may sleep.
+ * Coordinates the steps, waits and joins of one run of a handler. It skips those that an earlier run has stored,
+ * and decides when the job can sleep.
  *
  * Sleeping invalidates the job's receipt, so a step that was still running could not be stored. Therefore a job
- * sleeps only while no step runs, and no step begins while the cluster decides about a sleep.
+ * sleeps only while no step runs, and no step begins while a request to sleep is in flight.
  */
 
 import { Batch, type Part } from "./batch.js";
@@ -25,7 +26,10 @@ const HELD_UP_MS = 5_000;
 const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
 
-/** Some children of a join. The job can sleep at the last piece, unless the join `isDetached`. */
+/**
+ * The children of a join that are sent in one request. The request with the last children can put the job to sleep,
+ * unless `isDetached` is set.
+ */
 export interface Piece {
   from: number;
   messages: Message[];
@@ -39,24 +43,24 @@ export interface StepStore {
   readonly title: string;
   readonly maxMessageBytes: number;
   /**
-   * How long a sleep is put off after a step that ran concurrently with the wait has failed. This gives the step's
-   * error time to propagate out of the handler. If the handler has not failed by then, the job sleeps.
+   * How long to postpone a sleep if a concurrent step has just failed. This gives the step's error time to
+   * propagate out of the handler. If the handler has not failed by then, the job sleeps.
    */
   readonly failingMs: number;
   /**
-   * The error that has ended the run, once a call has thrown it. It decides the attempt's outcome, whatever the
-   * handler does.
+   * The error that ended the run. It is set when a step, a wait or a join first throws it. It decides the attempt's
+   * outcome, even if the handler catches it.
    */
   readonly over: Error | undefined;
-  /** Throws if no further step may begin. */
+  /** Throws if the run must not begin another step. */
   check(): void;
   holdsJobsOf(cluster: Cluster): boolean;
-  /** Returns the steps that the job has begun, by `keyOf`. */
+  /** Returns the steps that the job has begun. The map's keys come from `keyOf`. */
   load(): Promise<Map<string, StepFields>>;
   /** Stores a step. If the step was already stored, returns that earlier step. */
   save(name: string, value: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined>;
   wait(name: string, timeoutMs: number | undefined): Promise<StepFields>;
-  /** Returns whether the join is complete. */
+  /** Adds the children in `piece` to the join `name`. Returns whether the join's list of children is complete. */
   list(name: string, piece: Piece): Promise<boolean>;
   children(name: string): ReadChildren;
   report(progress: JobProgress): void;
@@ -68,12 +72,18 @@ export function keyOf(kind: JobStep["kind"], name: string): string {
 
 export class Steps<Store extends StepStore = StepStore> {
   readonly #names = new Set<string>();
-  /** The calls of `step`, `wait` and `join` that have not ended. The next field has the calls that have failed. */
+  /**
+   * `#pending` contains the calls of `step`, `wait` and `join` that have not ended. `#failures` contains the calls
+   * that have failed.
+   */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #failures = new Map<string, { call: Watched<unknown>; error: unknown }>();
-  /** The steps that run, and the joins that list their children. */
+  /**
+   * The running steps, and the joins that are still listing their children. The job cannot sleep until this set is
+   * empty.
+   */
   readonly #working = new Set<Promise<unknown>>();
-  /** The request that may put the job to sleep. */
+  /** The wait or join request in flight that can put the job to sleep. No step begins until it has been answered. */
   #deciding: Promise<unknown> | undefined;
   readonly #handlerFailed = new Latch();
   /**
@@ -85,16 +95,17 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #failed = new Set<string>();
   /** The steps whose messages or values were refused. */
   readonly #refused = new Map<string, Scope>();
-  /** The steps and joins whose code runs. */
+  /** The scopes of the steps and joins that are currently running the user's code. */
   readonly #open = new Set<Scope>();
   /**
-   * Maps a step or a join to the topic of a stray message. A stray is enqueued while the step's or join's code
-   * runs, but outside its context, and so is added to the job's finish instead.
+   * Maps a step or a join to the topic of a stray message. A message is stray if it was enqueued while the step or
+   * join was running, but outside its async context. It is then stored with the job's finish instead of the step or
+   * join.
    */
   readonly #strays = new Map<Scope, string>();
   /**
-   * The joins to which an earlier retry of the job still applies. If such a join causes an error, its children run
-   * again, and the job does not become dead.
+   * The joins that an earlier retry of this job has not rerun yet. If the job fails because of one of these joins,
+   * the cluster runs that join's failed children again, and the job does not become dead.
    */
   readonly dueRetries = new Set<string | undefined>();
   /** The number of calls that the handler has made after the run was over. */
@@ -102,23 +113,23 @@ export class Steps<Store extends StepStore = StepStore> {
 
   constructor(readonly store: Store) {}
 
-  /** The messages of the step or the join in which the caller runs. */
+  /** The batch of the step or join that the calling code runs inside, if any. */
   get batch(): Batch | undefined {
     return stepFor(this.store)?.batch ?? runningScope(this.store)?.listed;
   }
 
   /**
-   * The name of a step whose messages or value were refused, and whose function would run again in another attempt.
-   * This refusal decides the attempt's outcome, even if the handler wraps the error in another one.
+   * The name of a step that would run again in another attempt because its messages or its value were refused. The
+   * refusal decides the attempt's outcome, even if the handler wraps it in another error.
    */
   get refused(): string | undefined {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
   /**
-   * Remembers a message that was added to the job's finish while steps or joins were running. If a callback has
-   * enqueued it, the callback may have lost its step's async context, so that step takes the message later. Any
-   * other message is only noted for `warnOfStrays`.
+   * Records a message that was added to the job's finish while steps or joins were running. A callback can lose its
+   * step's async context. So a message from a callback goes into `Scope.loose`, and the step adopts it later. Any
+   * other message is only recorded for `warnOfStrays`.
    */
   noteStray(part: Part, finish: Batch): void {
     for (const scope of this.#open) {
@@ -128,8 +139,8 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Warns of messages that are lost because later runs skip the code that added them. Called after a run that ends
-   * without a finish.
+   * Warns of lost stray messages. Call it when a run ends without finishing the job, which drops its stray
+   * messages. They are lost if later runs skip the step or join that added them.
    */
   warnOfStrays(): void {
     const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
@@ -263,7 +274,10 @@ export class Steps<Store extends StepStore = StepStore> {
     return call;
   }
 
-  /** Sends the children. Returns the piece at which the job may sleep, unless the join is complete. */
+  /**
+   * Sends a join's children in pieces. Returns the last piece unsent, because sending it can put the job to sleep.
+   * Returns `undefined` if the list of children is already complete.
+   */
   async #list(scope: Scope, source: ChildSource, isDetached: boolean): Promise<Piece | undefined> {
     let from = 0;
     for await (const [messages, hasMore] of piecesOf(source, this.store.maxMessageBytes)) {
@@ -271,9 +285,9 @@ export class Steps<Store extends StepStore = StepStore> {
       if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
-      // Normally, return the last piece unsent, so that the caller sends it with the request to sleep. But if another
-      // call is pending, send the children now. The job may go to sleep in that other wait or join first, and these
-      // children must run during that sleep.
+      // Normally, return the last piece unsent, so that the caller sends it together with the request to sleep. But if
+      // another step, wait or join is pending, send the piece now. Another wait or join could put the job to sleep
+      // first, and the children in this piece must run during that sleep.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
@@ -288,7 +302,10 @@ export class Steps<Store extends StepStore = StepStore> {
     if (batch?.parts.length) await this.step(`${name}: messages`, () => this.batch?.add(batch.parts), {});
   }
 
-  /** Waits for the calls that the handler has left behind. Returns a failure that nobody has awaited. */
+  /**
+   * Waits for the steps, waits and joins that are still pending after the handler has ended. Returns the error of a
+   * failed call that the handler never awaited, if there is one.
+   */
   async settle(job: string, hasFailed: boolean): Promise<{ error: unknown } | undefined> {
     if (hasFailed) this.#handlerFailed.set();
     else if (this.#pending.size > 0)
@@ -319,8 +336,8 @@ export class Steps<Store extends StepStore = StepStore> {
     given: string,
     work: (name: string, stored: StepFields | undefined, all: Map<string, StepFields>) => Promise<T>,
   ): Watched<T> {
-    // After too many late calls, return a promise that never settles. Otherwise a loop that catches each error and
-    // retries would block the process for ever.
+    // If the handler keeps calling after the run has ended, eventually return a promise that never settles. Otherwise a
+    // loop that catches each error and retries would block the process for ever.
     if (this.store.over && ++this.lateCalls > MAX_STEPS) return new Watched(() => {});
     const run = async () => {
       this.#check();
@@ -366,10 +383,13 @@ export class Steps<Store extends StepStore = StepStore> {
     return working.finally(() => this.#working.delete(working));
   }
 
-  /** Sends a request that may put the job to sleep, as soon as nothing else runs. */
+  /**
+   * Waits until no step is running and no join is listing its children. Then calls `request`, which can put the job
+   * to sleep.
+   */
   async #maySleep<T>(name: string, request: () => Promise<T>): Promise<T> {
-    // Warn if the running steps take long to end. One of them may be awaiting this call indirectly, through another
-    // promise, which is a deadlock. The library can only warn, because that looks the same as a slow step.
+    // Warn if the running steps are slow to end. A step that awaits this call indirectly, through another promise,
+    // causes a deadlock. The library cannot distinguish that from a slow step, so it only warns.
     const advice = `if one of them awaits ${name}, the job hangs, so await it before that step`;
     const warn = () => log.warnOnce(`a job cannot sleep in ${name} until the steps beside it have ended; ${advice}`);
     do {

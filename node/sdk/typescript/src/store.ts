@@ -7,7 +7,7 @@ import { OutcomeUnknown } from "./errors.js";
 import { newId } from "./line.js";
 import { allReady, joined, MAX_BATCH, type Message } from "./message.js";
 
-/** Half of the smallest limit for the size of a batch. */
+/** The maximum size of a batch from `pieces`. It is half of the lowest batch size limit that a node can have. */
 export const PIECE_BYTES = 1 << 20;
 
 /** The answer for one message. */
@@ -16,7 +16,7 @@ export interface Stored {
   duplicate: boolean;
   offset?: number;
   serial?: number;
-  /** The job is a row of an outbox, so the cluster may not have it yet. */
+  /** True if the job was written to an outbox, so it might not have reached the cluster yet. */
   isAhead?: boolean;
   /** The job is stored together with this step. */
   step?: { name: string; state: string };
@@ -28,8 +28,8 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
     return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
   }
   const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
-  // If this call has generated the id, a duplicate of that id can only come from the call's own retry. So do not report
-  // it as a duplicate. For a job without a delay, the serial is twice the offset.
+  // If the library generated the id for this call, only a retry of this call can have stored the same id. So do not
+  // report that as a duplicate. For a job without a delay, the serial is twice the offset.
   const offset = serial % 2 === 0 ? serial / 2 : undefined;
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }
@@ -64,7 +64,10 @@ export async function store(cluster: Cluster, messages: Message[], refusesDuplic
   }
 }
 
-/** Splits jobs into batches that a node takes. A batch cannot have an id twice. */
+/**
+ * Splits jobs into batches that fit a node's limits. A repeated id starts a new batch, because the ids in a batch
+ * must be unique.
+ */
 export function* pieces(messages: Message[]): Generator<Message[]> {
   let [piece, bytes, ids] = [[] as Message[], 0, new Set<string | undefined>()];
   for (const message of messages) {

@@ -8,37 +8,48 @@ import { log } from "./log.js";
 import { type Fields, StoredRecord } from "./message.js";
 import { Latch } from "./time.js";
 
-/** The maximum number of unread records. At this limit, the node has to wait. */
+/**
+ * The maximum number of buffered, unread records. At this limit, the subscription stops reading from the
+ * connection, so the node has to wait.
+ */
 const BUFFERED_RECORDS = 32;
 const PROBE_MS = 2_000;
 
 export interface SubscribeOptions {
   /**
-   * The default is "new". To go on where another run has stopped, start at the last record's `offset` + 1; in a pattern,
-   * at its `logicalTime` + 1.
+   * Where the subscription starts. The default is "new". To resume an earlier subscription, pass its last record's
+   * `offset` + 1, or for a pattern its `logicalTime` + 1.
    */
   start?: number | Date | "new" | "oldest";
   /** Only the records of this key. The default is all records. */
   key?: string | number;
-  /** Begins with the value of each key. The default is `false`. */
+  /** With `true`, the subscription first yields the current value of each key. The default is `false`. */
   table?: boolean;
-  /** Makes a pattern also throw `Skipped` for a purge or a topic's own limits. The default is `false`. */
+  /**
+   * With `true`, a pattern subscription also throws `Skipped` if a purge or a topic's own limits have deleted
+   * records. The default is `false`.
+   */
   deletions?: boolean;
 }
 
-/** Yields each record once, in order, to `for await`. After `Skipped` or `Restarted`, a new loop can go on. */
+/**
+ * An async iterator that yields each record once, in order. If it throws `Skipped` or `Restarted`, you can continue
+ * with a new `for await` loop over the same subscription.
+ */
 export class Subscription<Data = unknown> implements AsyncIterableIterator<StoredRecord<Data>> {
   readonly #cluster: Cluster;
   readonly #topic: string;
   readonly #options: { key: string | undefined; table: boolean; deletions?: boolean };
   readonly #isPattern: boolean;
-  /** The next offset or logical time. Until a node has named it, `#first` has the options for the start. */
+  /**
+   * The next offset to read, or for a pattern the next logical time. It is `undefined` until a node has reported
+   * the start position. Until then, `SUBSCRIBE` is sent with the options in `#first`.
+   */
   #next: number | undefined;
   #first: object;
   /**
-   * Identifies the history to which the position belongs, so that a restore or a recreated topic is noticed. It
-   * holds the cluster's id, the log index that created the topic, the last log index at which the topic was seen,
-   * and the latest time seen.
+   * Detects that a restore or a recreated topic has invalidated the position. It contains the cluster's id, the log
+   * index that created the topic, the last log index where the topic was seen to exist, and the latest time seen.
    */
   #origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
   #connection: Connection | undefined;
@@ -153,7 +164,10 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     }
   }
 
-  /** Checks that the position is still valid, and not from before a restore or a restart of the topic. */
+  /**
+   * Checks that the position is still valid. It is invalid if the cluster was restored, or if the topic was deleted
+   * and created again.
+   */
   async #checkOrigin(connection: Connection): Promise<void> {
     const answer = await connection.ask(line(["ORIGIN", this.#topic]));
     const [created = 0, applied = 0, now = 0] = [2, 3, 4].map((at) => Number(answer.word(at)));

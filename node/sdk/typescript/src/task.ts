@@ -17,27 +17,39 @@ import type { ScheduleOptions } from "./schedules.js";
 import { checkSchema, type Schema, validate } from "./schema.js";
 
 export interface TaskOptions<Data = unknown> {
-  /** The attempts before a job of this task is dead. The default is the queue's limit, which a job of `cron` never exceeds. */
+  /**
+   * The maximum number of attempts for this task's jobs. The default is the queue's limit. For jobs that `cron`
+   * enqueues, this option cannot raise that limit.
+   */
   maxDeliveries?: number;
-  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. A job of `cron` always has 0. */
+  /**
+   * From -2 to 2, by default 0. Within a lane, higher priorities start first. Jobs that `cron` enqueues always have
+   * priority 0.
+   */
   priority?: number;
   /**
    * A job that runs for this long has its `signal` aborted, and its attempt fails. The default is the worker's
    * `maxRunMs`.
    */
   maxRunMs?: number;
-  /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
+  /**
+   * Runs when a job fails for the last time, even if the failure was a crash. By default the failure is only
+   * logged.
+   */
   onDead?: DeadHook<Data>;
-  /** The task's worker sets a schedule with the task's name. Its jobs have no data, so the task must need none. The default is none. */
+  /**
+   * A cron expression for running the task regularly. The task's worker creates a schedule that is named after the
+   * task. The scheduled jobs have no data, so the task must not require any. The default is none.
+   */
   cron?: undefined extends Data ? string : { "a cron calls its task without data": never };
   /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
 }
 
-/** The options of one job. They replace those of its task. */
+/** The options of a single job. They override the task's options. */
 export type TaskJobOptions = Omit<JobOptions, "name">;
 
-/** A task of any type, as a worker takes it. */
+/** A task with any data and result types. `Worker` accepts a list of these. */
 export interface AnyTask {
   /** The name of its jobs. */
   readonly name: string;
@@ -49,22 +61,35 @@ export interface AnyTask {
 // biome-ignore lint/suspicious/noConfusingVoidType: only `void` lets a call leave out the argument
 type Omitted<Input> = undefined extends Input ? void : never;
 
-/** A producer sends `Input`. The handler gets `Data`, which differs only if a schema converts, and returns `Result`. A wait gets `Stored`. */
+/**
+ * A typed task. `Input` is the data that a producer enqueues. `Data` is the data that the handler receives, and
+ * differs from `Input` only if a schema converts it. `Result` is the handler's return value. `Stored` is that value
+ * after JSON encoding, as returned to code that waits for the job.
+ */
 export interface Task<Input = unknown, Result = unknown, Data = Input, Stored = JsonResult<Awaited<Result>>>
   extends AnyTask {
-  /** Calls the handler here and now, without schema or middleware. The default `job` is a first attempt. */
+  /**
+   * Calls the handler directly, skipping the schema and the middleware. By default, `job` is an in-memory job on
+   * its first attempt.
+   */
   (data: Data | Omitted<Data>, job?: Job): Result;
   /** Adds a job. Throws `InvalidData` if the data does not fit the schema, or if JSON would change it. */
   enqueue(data: Input | Omitted<Input>, options?: TaskJobOptions & TxOption): Promise<JobHandle<Stored>>;
   /** Adds any number of jobs in their order, like `Queue.enqueueMany`. */
   enqueueMany(all: Iterable<Input>, options?: Omit<TaskJobOptions, "id"> & TxOption): Promise<JobHandle<Stored>[]>;
-  /** Returns a job for `job.enqueue`, `job.join`, `Queue.enqueueMany` or `Client.batch`. */
+  /**
+   * Creates a job's message without storing it. Pass it to `job.enqueue`, `job.join`, `Queue.enqueueMany` or
+   * `Client.batch`.
+   */
   message(data: Input | Omitted<Input>, options?: TaskJobOptions): Message<Stored>;
   /** Returns a handle for the newest job with this id. */
   job(id: string | number): JobHandle<Stored>;
 }
 
-/** Warns if `arrived` lacks a class or a property of `sent`. Returns `arrived`. */
+/**
+ * Warns if a class or a property of `sent` is missing from `arrived`, the data as the handler receives it. Returns
+ * `arrived`.
+ */
 function warnOfLoss(task: string, sent: unknown, arrived: unknown): unknown {
   const loss = lossIn(sent, arrived);
   if (!loss) return arrived;
@@ -162,8 +187,8 @@ export function newTask(
   };
   const textOf = (data: unknown) => validating(() => jsonOf(name, schema, data));
   const message = (data: unknown, given?: JobOptions) => queue.message(textOf(data), optionsOf(given));
-  // For a direct call without a `job`, make up a job. Give that job `null` as its data if JSON would change the data,
-  // which can happen because a schema's output need not be JSON.
+  // If the task is called directly without a `job`, create an in-memory job. `data` is the schema's output here, and
+  // need not be JSON. If JSON would change it, the job's data is `null` instead.
   const call = (data: unknown, job?: Job) =>
     handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
   return Object.assign(Object.defineProperty(call, "name", { value: name }), {

@@ -16,7 +16,7 @@ export interface TemporaryCluster {
   client: Client;
   addresses: string;
   natsUrl: string;
-  /** The page and the HTTP API. */
+  /** The URL of the web page and the HTTP API. */
   url: string;
   /** Stops the workers that use `client`, discards the cluster, and restores the environment variables. */
   stop(): Promise<void>;
@@ -37,12 +37,12 @@ function program(): string {
 }
 
 /**
- * Runs `wiber up --temporary`, until `stop` or the end of `test`. Meanwhile `WIBER_ADDR` points to this cluster, so
- * queues without a client use it. A worker connects as soon as it is created, so import a module that creates a
- * worker only after this call.
+ * Starts a cluster with `wiber up --temporary`. It runs until `stop` is called or `test` ends. Meanwhile
+ * `WIBER_ADDR` points to this cluster, so queues without their own client use it. A worker connects as soon as it
+ * is created. So if a module creates a worker, import that module only after this call.
  *
- * With `exclusive`, every client uses this cluster, whatever its own addresses are, and the workers that already
- * run are stopped.
+ * With `exclusive`, every client uses this cluster instead of its configured addresses, and any running workers are
+ * stopped.
  */
 export async function temporaryCluster(test?: TestContext, { exclusive = false } = {}): Promise<TemporaryCluster> {
   for (const { queueName } of running)

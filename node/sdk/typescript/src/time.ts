@@ -9,7 +9,10 @@ export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Calls `wake` after `ms`, however long that is. Returns a function that cancels the call. */
+/**
+ * Calls `wake` after `ms`, even if that exceeds the limit of `setTimeout`. Returns a function that cancels the
+ * call.
+ */
 export function after(ms: number, wake: () => void, keepsProcess = true): () => void {
   let timer: NodeJS.Timeout;
   const wait = (leftMs: number) => {
@@ -21,12 +24,12 @@ export function after(ms: number, wake: () => void, keepsProcess = true): () => 
 }
 
 /**
- * A one-time event. A wait that has ended leaves nothing in the latch. A long-lived promise, in contrast, holds
- * memory for every `Promise.race` in which it was used.
+ * A one-time event. Unlike a long-lived promise, a latch does not leak memory: it forgets each wait that has ended,
+ * whereas a promise retains memory for every `Promise.race` that used it.
  */
 export class Latch {
   isSet = false;
-  /** Created at the first listener, because each job has a latch, and few latches get a listener. */
+  /** The listeners. The set is created lazily, because every job has a latch and most latches never have a listener. */
   #waiting: Set<() => void> | undefined;
 
   set(): void {
@@ -60,13 +63,16 @@ export class Latch {
   }
 }
 
-/** A semaphore. It lets a number of tasks run at once, in the order of their arrival. */
+/** A semaphore that limits how many operations run at once. Waiting operations start in arrival order. */
 export class Places {
   readonly #waiting = new Set<() => void>();
 
   constructor(private free: number) {}
 
-  /** Takes a place. Returns a promise only if none is free. */
+  /**
+   * Acquires a place. Returns `undefined` if one is free, and otherwise a promise that resolves when the place is
+   * acquired.
+   */
   take(): Promise<void> | undefined {
     return this.free-- > 0 ? undefined : new Promise((resolve) => this.#waiting.add(resolve));
   }
@@ -87,10 +93,7 @@ export class Places {
   }
 }
 
-/**
- * A promise that records whether it was awaited, to distinguish an error that the program has caught from one that
- * nobody has seen.
- */
+/** A promise that records whether it was awaited. If it rejects, this shows whether the program has seen the error. */
 export class Watched<T> extends Promise<T> {
   isAwaited = false;
   /** Returns an error if the calling code must not await this promise. */
@@ -107,7 +110,7 @@ export class Watched<T> extends Promise<T> {
     return super.then(onValue, onError);
   }
 
-  /** Listens without counting as an `await`. */
+  /** Calls `listener` when the promise settles, without setting `isAwaited`. */
   onEnd(listener: (failure?: { error: unknown }) => void): Promise<void> {
     return super.then(
       () => listener(),

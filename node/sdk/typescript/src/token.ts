@@ -12,7 +12,10 @@ export interface UserTokenOptions {
   claims?: Record<string, unknown>;
 }
 
-/** Signs the token with which `user` connects to a gateway's `--app-port`. `secret` is one line of its `--app-secret-file`. */
+/**
+ * Returns a signed token that lets `user` connect to a gateway's `--app-port`. `secret` must be one line of the
+ * gateway's `--app-secret-file`.
+ */
 export function userToken(user: string, secret: string | Uint8Array, options: UserTokenOptions = {}): string {
   checkPerson(user);
   const { ttlMs = 3_600_000, claims, ...others } = options;

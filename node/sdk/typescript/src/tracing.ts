@@ -1,4 +1,7 @@
-/** Carries the trace of a request into its job. OpenTelemetry registers itself globally, so it need not be imported. */
+/**
+ * Propagates the trace context from the code that enqueues a job to the job's handler. This module need not import
+ * OpenTelemetry, because OpenTelemetry registers itself globally.
+ */
 
 import { withoutSentrySpans } from "./context.js";
 import { described } from "./describe.js";
@@ -47,8 +50,9 @@ function api(): Api {
 }
 
 /**
- * Returns the headers `traceparent` and `tracestate` of the current span. Other trace headers are left out, because
- * the cluster lets only these two differ when a message is sent again with the same id.
+ * Returns the `traceparent` and `tracestate` headers of the current span. Other trace headers are left out. If a
+ * message is resent with the same id, only these two headers are allowed to differ, so others could cause a
+ * conflict.
  */
 export function traceHeaders(): Headers | undefined {
   const [{ context, propagation }, found] = [api(), {}];
@@ -58,7 +62,10 @@ export function traceHeaders(): Headers | undefined {
   return { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }) };
 }
 
-/** Keeps OpenTelemetry and Sentry from making a trace of each query. */
+/**
+ * Runs `work` with OpenTelemetry and Sentry tracing suppressed, so that its database queries do not each create a
+ * trace.
+ */
 export function untraced<T>(work: () => T): T {
   const { context } = api();
   return withoutSentrySpans(() => (context ? context.with(context.active().setValue(SUPPRESS, true), work) : work()));
@@ -68,7 +75,7 @@ export function isTracing(): boolean {
   return api().trace !== undefined;
 }
 
-/** The names are those of OpenTelemetry's conventions for messaging. */
+/** Returns a span's attributes. Their names follow OpenTelemetry's messaging conventions. */
 function attributesOf(operation: string, queue: string, name: string | undefined): object {
   return {
     "messaging.system": "wiber",
@@ -112,7 +119,10 @@ export function inProducerSpan<T extends { id: string | undefined }>(
   });
 }
 
-/** `work` returns the attempt's failure, if it has one. */
+/**
+ * Runs `work`, a job's attempt, inside a consumer span. If the attempt fails, `work` returns the error instead of
+ * throwing it.
+ */
 export function inConsumerSpan(job: Job, work: () => Promise<{ error: unknown } | undefined>): Promise<unknown> {
   const { context, propagation, trace } = api();
   if (!(context && propagation && trace)) return work();

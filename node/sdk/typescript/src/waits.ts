@@ -1,6 +1,7 @@
 /**
- * Waits for the ends of jobs, which a node pushes. The waits have a connection of their own, so that large results delay
- * no request. They end with that connection, and are sent again on the next one.
+ * Waits for jobs to end. The node pushes a notification for each ended job. The waits use a separate connection, so
+ * that large results do not delay other requests. If that connection is lost, the node forgets its waits, so they
+ * are sent again on the next connection.
  */
 
 import { clearInterval, setInterval } from "./builtins.js";
@@ -14,14 +15,15 @@ import { after, Latch } from "./time.js";
 /** The maximum number of waits that a node accepts on one connection. Further waits get another connection. */
 const MAX_WAITS = 65_536;
 /**
- * The interval of the pings that detect a frozen node. A node that is cut off closes the connections with waits by
- * itself.
+ * The interval between pings, which detect a frozen node. A node that is cut off from the cluster needs no
+ * detection, because it closes every connection that has waits.
  */
 const PING_MS = 1_000;
 const PAUSE_MS = 50;
 /**
- * A wait that times out asks for its job's state, for at most `LOOK_MS`. If many time out at once, only the first
- * `MAX_LOOKS` ask.
+ * When a wait times out, the library fetches the job's state for the error message. It waits at most `LOOK_MS` for
+ * the answer. At most `MAX_LOOKS` of these requests run at once, and further timeouts are reported without the
+ * state.
  */
 const [LOOK_MS, MAX_LOOKS] = [250, 8];
 

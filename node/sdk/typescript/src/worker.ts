@@ -20,28 +20,37 @@ import { register, running, unregister } from "./signals.js";
 import type { AnyTask } from "./task.js";
 import { after, Latch, Places } from "./time.js";
 
-/** Returning finishes the job. An error asks for another attempt, unless it is `Defer` or `Reject`. */
+/**
+ * The function that runs a job. If it returns, the job is done. If it throws, the job is retried, unless the error
+ * is `Defer` or `Reject`.
+ */
 export type Handler<Data = unknown, Result = unknown> = (job: Job<Data>) => Result | Promise<Result>;
 
 export interface WorkerOptions<Data = unknown> {
-  /** How many jobs run at once: 1, the default, to 1,024. */
+  /** The maximum number of jobs that run at once, from 1 to 1,024. The default is 1. */
   concurrency?: number;
-  /** A job that runs so long is stopped and has failed. The default is an hour. */
+  /** The time limit of an attempt. A job that exceeds it is stopped, and the attempt fails. The default is an hour. */
   maxRunMs?: number;
   /**
-   * How long a shutdown waits for running jobs. Then their `job.signal` aborts, and at most a second later they go back
-   * without losing an attempt. By default it waits until they end.
+   * How long a shutdown waits for running jobs. After this time, their `job.signal` aborts. At most a second later,
+   * the jobs return to the queue without using up an attempt. By default the shutdown waits until the jobs end.
    */
   graceMs?: number;
-  /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
+  /**
+   * Runs when a job fails for the last time, even if the failure was a crash. By default the failure is only
+   * logged.
+   */
   onDead?: DeadHook<Data>;
-  /** The worker also sets a schedule with the name of the queue. A task has its own `cron`. The default is none. */
+  /**
+   * A cron expression. The worker creates a schedule that is named after the queue. For tasks, use the task's
+   * `cron` option instead. The default is none.
+   */
   cron?: string;
   /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
   /** The worker's name, which a job's details show for each attempt. The default is `<host>:<pid>`. */
   name?: string;
-  /** The version of your program, which is recorded with the name. The default is none. */
+  /** Your program's version. It is recorded for each attempt, together with the worker's name. The default is none. */
   version?: string;
   /** With `false`, SIGTERM and SIGINT do not stop the worker. The default is `true`. */
   signals?: boolean;
@@ -53,18 +62,18 @@ const PING_MS = 500;
  * limit.
  */
 const PINGS_PER_LIMIT = 10;
-/** A job gets its timers at most this long after its arrival. */
+/** The maximum delay between a job's arrival and the start of its timers. */
 const WATCH_MS = 50;
 /** After the grace time, a handler has this long to stop. */
 const LAST_MS = 1_000;
 /**
- * After `LAST_MS` has passed, the worker keeps trying to send a job's answer for this long. That is enough for an
- * election.
+ * After `LAST_MS` has passed, the worker keeps trying to report a job's outcome for this long. This is long enough
+ * for a leader election to finish.
  */
 const ANSWER_MS = 3_000;
 /**
- * The maximum number of handlers that cannot be stopped and keep their jobs. Each needs a connection. With more,
- * the worker ends.
+ * The maximum number of stuck handlers, which ignore `job.signal` and keep their jobs. Each one needs a connection.
+ * Above this limit, the worker stops.
  */
 const MAX_STUCK = 256;
 
@@ -78,9 +87,15 @@ async function unlessSilent(connection: Connection, commands: string, count = 1)
   await asking;
 }
 
-/** Runs the jobs of a queue, with one handler or a list of tasks. It starts at once, and waits for a cluster that does not run yet. */
+/**
+ * Runs the jobs of a queue, with one handler or a list of tasks. The worker starts as soon as it is constructed. If
+ * the cluster is not running yet, the worker waits for it.
+ */
 export class Worker<Data = unknown, Result = unknown> {
-  /** Resolves after `stop`. Rejects if the cluster refuses the worker, which ends a process that does not catch it. */
+  /**
+   * Resolves when the worker has stopped. Rejects if the cluster refuses the worker. If the program does not catch
+   * that rejection, the process exits.
+   */
   readonly ended: Promise<void>;
   /** @internal */
   readonly cluster: Shift["cluster"];
@@ -94,22 +109,25 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #shift: Shift;
   readonly #concurrency: number;
   #leases = new Map<string, Lease>();
-  /** The leases and other work that must end before the worker does. */
+  /** The number of leases and other pending operations. The worker ends only when this is 0. */
   #busy = 0;
   #idle: Latch | undefined;
   readonly #introduction: string;
   readonly #schedules = new Map<string, ScheduleOptions<unknown>>();
   readonly #graceMs: number | undefined;
-  /** The longest time that any of its jobs may run. */
+  /** The largest `maxRunMs` of the worker and its tasks. */
   readonly #holdMs: number;
   #isGraceOver = false;
   readonly #done = new Latch();
   #member: Connection | undefined;
   #hasJoined = false;
   #mustRejoin = false;
-  /** For each handler that cannot be stopped, the function that gives it up. */
+  /** For each stuck handler, a function that stops waiting for that handler. */
   readonly #stuck = new Set<() => void>();
-  /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
+  /**
+   * The cluster's id when the worker last set its schedules, and whether that cluster had log format 5. If either
+   * changes, the worker sets the schedules again.
+   */
   #scheduledIn = "";
   #watch: NodeJS.Timeout | undefined;
 
@@ -165,23 +183,29 @@ export class Worker<Data = unknown, Result = unknown> {
     this.ended = this.#run();
   }
 
-  /** Whether the worker has not ended. It stays alive through an outage, and while its last jobs end. */
+  /**
+   * True until the worker has ended. It remains true during an outage, and while a stopping worker finishes its
+   * last jobs.
+   */
   get alive(): boolean {
     return !this.#done.isSet;
   }
 
-  /** Whether the worker takes jobs: it has joined its queue at a node that answers, and does not stop. */
+  /** Whether the worker accepts jobs: it has joined its queue, its node is responding, and it is not stopping. */
   get joined(): boolean {
     return this.#member?.closed.isSet === false && !this.#shift.stopping.isSet;
   }
 
-  /** Takes no further jobs, and waits for the running ones, for up to the worker's `graceMs`. */
+  /** Stops accepting jobs, and waits up to the worker's `graceMs` for the running jobs to end. */
   stop(): Promise<void>;
-  /** Like `stop()`, with another grace time. Of several calls, the earliest end counts. */
+  /**
+   * Like `stop()`, but overrides the worker's `graceMs`. If it is called several times, the earliest deadline
+   * applies.
+   */
   stop(options: Pick<WorkerOptions, "graceMs">): Promise<void>;
   stop(options?: Pick<WorkerOptions, "graceMs">): Promise<void> {
-    // Only warn of a wrong argument: when this method is used as an event listener, it gets arguments that are not
-    // meant for it.
+    // Warn of a wrong argument instead of throwing. Programs also use `stop` as an event listener, and then it receives
+    // the event's arguments.
     if (typeof options === "number" || Object.hasOwn(options ?? {}, "grace"))
       log.warn("worker.stop ignores this argument; give a grace time as { graceMs: 5000 }");
     const graceMs = milliseconds(options?.graceMs) ?? this.#graceMs;
@@ -275,9 +299,9 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Sets the worker's schedules. All are set before the worker first joins, and again when the cluster or its support
-   * for log format 5 has changed. Other calls set only the missing schedules, because a newer worker may have changed
-   * the existing ones.
+   * Sets the worker's schedules. It sets all of them before the worker first joins, and whenever the cluster's id
+   * or its support for log format 5 has changed. Otherwise it sets only the missing schedules, so that it does not
+   * overwrite a newer worker's changes.
    */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
@@ -297,8 +321,9 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Joins the queue at one node of the cluster with the id `prepared`. Returns when that connection is lost or the
-   * worker stops.
+   * Connects to a node and joins the queue. Returns when the connection is lost or the worker stops. Returns at
+   * once if the node's cluster id is not `prepared`, so that the caller first declares the queue in the new
+   * cluster.
    */
   async #beMember(prepared: string): Promise<void> {
     const [{ cluster, stopping }, { name }] = [this.#shift, this.#queue];
@@ -372,7 +397,10 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#shift.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
   }
 
-  /** Gives back the jobs that are still in transit, and closes the connection when the running jobs have ended. */
+  /**
+   * Leaves the queue. Jobs that the node has sent but the worker has not accepted return to the queue. Closes the
+   * connection when the running jobs have ended.
+   */
   async #leave(connection: Connection, lastReceipt: string | undefined): Promise<void> {
     const { name } = this.#queue;
     await unlessSilent(connection, line(["STOP", name, GROUP], { after: lastReceipt })).catch((error) => {

@@ -50,8 +50,8 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             u8::from(status.storage.filling.is_some()),
         );
     }
-    // Give ended jobs their own metrics instead of reporting them in `wiber_limit_used`. An alert fires on that metric,
-    // and it would be a false alarm here, because reaching the limit of ended jobs is normal.
+    // Report ended jobs in separate metrics, not in `wiber_limit_used`. An alert fires on `wiber_limit_used`. For ended
+    // jobs that would be a false alarm, because it is normal to reach their limit.
     if let Some(ended) = status.ended_jobs {
         let help = "The ended jobs and results that the cluster keeps.";
         page.write_single_metric(Kind::Gauge, "wiber_ended_jobs", help, ended.used);

@@ -103,8 +103,8 @@ pub(crate) fn render_jobs(
     }
 }
 
-/// Renders the two parts of a queue's lag that more workers would not reduce: sleeping jobs, and jobs that wait for the
-/// key of a sleeping job.
+/// Renders two counts for each queue: the sleeping jobs, and the jobs that are blocked by a sleeping job with the same
+/// key. Both are part of the queue's lag, but adding workers would not reduce them.
 pub(crate) fn render_sleeping_jobs(page: &mut Page, status: &NodeStatus, findings: &Findings) {
     let metrics = [
         (
@@ -147,8 +147,8 @@ pub(crate) fn add_troubled_groups(status: &mut NodeStatus, troubles: &[TroubledG
     status.groups.extend(added);
 }
 
-/// Renders the metrics of groups that have problems. Only a leader with a majority reports problems: only the leader
-/// knows the groups' members, and to a node that is cut off, every group looks stalled.
+/// Renders the metrics of groups that have problems. Only a leader with a majority reports problems. A follower does
+/// not track the groups' members, and on a node that is cut off, every group looks stalled.
 pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[TroubledGroups]) {
     let leads = status.role == Role::Leader && status.majority_lost_ms().is_none();
     let troubles = if leads { troubles } else { &[] };

@@ -48,8 +48,8 @@ pub(crate) fn render_names(page: &mut Page, queues: &[QueueTotals]) {
     }
 }
 
-/// Returns the labels and totals of each job name. Job names beyond the limit are summed in one row with the extra
-/// label `others`, because a placeholder name alone could also be a real job's name.
+/// Returns the labels and totals of each job name. Job names beyond the limit are summed in one row. That row has the
+/// extra label `others`, so that it cannot be confused with a real job name.
 fn rows(queues: &[QueueTotals]) -> impl Iterator<Item = (Labels<'_>, &NameTotals)> {
     queues.iter().flat_map(|of| {
         of.names.iter().map(|(name, totals)| {

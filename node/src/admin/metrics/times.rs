@@ -1,5 +1,5 @@
-//! The metrics of `/metrics` that are times. Prometheus wants times in seconds and counters with `_total`. Some of these
-//! metrics also have an older name that breaks these rules.
+//! The time-valued metrics of `/metrics`. By Prometheus convention, times are in seconds and counter names end in
+//! `_total`. Some of these metrics also have a legacy name that breaks these conventions.
 
 use wiber_broker::observe::counters::Counters;
 use wiber_protocol::status::{ClockPeer, NodeStatus, PeerStatus};
@@ -10,7 +10,7 @@ struct TimeGauge<'a> {
     /// The name without its unit.
     name: &'static str,
     help: &'static str,
-    /// The values in milliseconds, each with the peer that it is about, if there is one.
+    /// The samples, as `(peer label, milliseconds)`. The label is `None` if the gauge is not per peer.
     values_ms: Vec<(Option<&'a str>, f64)>,
 }
 

@@ -25,11 +25,11 @@ pub(super) struct OpenBatch {
     count: usize,
     /// Whether the answer to the `BATCH` line has already been passed to the responder.
     is_announced: bool,
-    /// The job's acknowledgement that is committed together with this batch, or the answer line that refuses the
-    /// acknowledgement.
+    /// The acknowledgement of a job, which is committed together with this batch. `Err` contains the error line if the
+    /// acknowledgement was refused.
     finish: Option<Result<Finish, Vec<u8>>>,
-    /// The `STEP` command that this batch's messages belong to, or the line that already answers that command. If this
-    /// is set, the messages get no answers of their own.
+    /// The `STEP` command that this batch's messages belong to. `Err` contains the answer line if the answer is already
+    /// decided. If this field is set, the messages are not answered individually.
     step: Option<Result<Box<StepWrite>, Vec<u8>>>,
     parts: Vec<BatchPart>,
     /// The total size of the parts so far, at most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
@@ -58,8 +58,8 @@ impl OpenBatch {
         self.parts.len() == self.count
     }
 
-    /// Refuses the parts that need the log format `format` if the cluster cannot use that format. If this node cannot
-    /// find out whether the cluster can, refuses all parts.
+    /// Checks that the cluster supports the log format `format`. If not, refuses the parts that need this format. If
+    /// the check itself fails, refuses all parts.
     async fn check_format(&mut self, format: u32, session: &Session) {
         let (refusal, is_for_all) = match session.lacks_format(format).await {
             Ok(false) => return,
@@ -95,8 +95,8 @@ impl Reader<'_> {
         });
     }
 
-    /// Begins collecting the `count` messages that follow a `STEP`. `step` is the command with its value, or the line
-    /// that already answers the command.
+    /// Begins collecting the `count` messages that follow a `STEP`. `step` is the command with its value, or `Err` with
+    /// the answer line if the answer is already decided.
     pub(super) async fn open_step(
         &mut self,
         step: Result<Box<StepWrite>, Vec<u8>>,

@@ -1,4 +1,5 @@
-//! Gives a client's publishes and changes to the session's writer, and all other commands to the responder.
+//! Dispatches a client's commands: publishes and changes to the session's writer, and all other commands to the
+//! responder.
 
 use bytes::Bytes;
 use wiber_broker::{Key, Message, WriteError};
@@ -20,8 +21,8 @@ use crate::line::{
     verbs::{self, Request},
 };
 
-/// A command longer than this many bytes waits until the earlier commands are answered, so that the responder's queue
-/// holds only one such long line.
+/// A command line longer than this many bytes is queued only after all earlier commands are answered. So the
+/// responder's queue contains at most one long line.
 const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
@@ -89,8 +90,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Waits for the earlier commands that `command` must not overtake. Submits the collected records if they must not share
-    /// a submission with `command`.
+    /// Waits for the earlier commands that must take effect before `command`. Then submits the writer's collected
+    /// records, unless `command` can share their submission.
     pub(super) async fn await_earlier_commands(&mut self, command: &Command<'_>) -> Option<()> {
         if self.batch.is_some() {
             return Some(());
@@ -145,7 +146,7 @@ impl Reader<'_> {
     }
 
     /// Records the pending effect of the last command, so that later writes wait for it. If the command is still in the
-    /// writer, the effect is attached to the next reply.
+    /// writer, its reply is not queued yet, so the effect is recorded under the next reply's number.
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
@@ -153,8 +154,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Passes a request that does not use the writer to the responder, and records which later writes must wait for the
-    /// request.
+    /// Passes a request that does not use the writer to the responder. Records the request's pending effect, so that
+    /// later writes cannot overtake it.
     async fn pass_request_to_responder(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
         let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
         if text.len() > LONG_COMMAND_BYTES && !keeps_little {
@@ -200,8 +201,8 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Handles the command of the line `text`. `only_own` is the option `--own` of a `CANCEL`. Returns `None` if the
-    /// connection has ended.
+    /// Handles `command`, which was parsed from the line `text`. `only_own` is true for a `CANCEL` with `--own`.
+    /// Returns `None` if the connection has ended.
     async fn handle_command(&mut self, command: Command<'_>, text: &Bytes, only_own: bool) -> Option<()> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
@@ -276,11 +277,12 @@ impl Reader<'_> {
         }
     }
 
-    /// Submits a pull directly after the preceding writes, so that a worker's answer and its next pull share a commit.
+    /// Submits a pull directly after the preceding writes, so that a worker's acknowledgement and its next pull share a
+    /// commit.
     async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
         self.submit().await?;
         // Begin the pull early only if the responder's queue is almost empty. A longer queue can mean that the client
-        // does not read its answers. An early pull would then take jobs that the client never sees.
+        // is not reading its answers. An early pull would then be assigned jobs that the client never receives.
         let is_next = self.replies.capacity() + 1 >= PENDING_REPLIES;
         let begun = if is_next {
             self.session.begin_pull(&key, max).await
@@ -394,9 +396,9 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether `command` may share a submission with the records in the writer. Batches are submitted separately from
-/// other writes: a full disk refuses a submission as a whole, and an acknowledgement must not be refused because of a batch
-/// in the same submission.
+/// Returns whether `command` can be submitted together with the records in the writer. Batches are submitted separately
+/// from other writes. The reason is that a full disk makes the node refuse a whole submission, so a batch could cause
+/// the refusal of an acknowledgement.
 fn may_share_submission(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
         Command::Work(WorkCommand {

@@ -1,5 +1,5 @@
-//! Handles the commands that write single jobs. Each of them extends an older command, a variant of `Command`: for
-//! example, `ENQUEUE` extends `PUBLISH`. The newer command is ordered and batched like the older one.
+//! Handles the commands that write single jobs. Each extends a base command, which is a variant of `Command`. For
+//! example, `ENQUEUE` extends `PUBLISH`. A job command is ordered and batched like its base command.
 
 use wiber_broker::Finish;
 use wiber_protocol::{
@@ -18,7 +18,8 @@ use super::{
 };
 use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
-/// Returns the older command whose ordering rules on a connection also apply to `write`.
+/// Returns the base command of `write`, such as `PUBLISH` for `ENQUEUE`. The connection orders `write` like that
+/// command.
 fn equivalent_command<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
     let work = |topic, request| {
         Command::Work(WorkCommand {
@@ -155,8 +156,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Handles a `DONE` whose result has arrived, or the line that refuses the `DONE`. `with` is the number of messages
-    /// that follow the command.
+    /// Handles a `DONE` after the job's result has been read. `finish` is `Err` with the error line if the `DONE` was
+    /// refused. `with` is the number of messages that follow the command.
     pub(super) async fn handle_done(
         &mut self,
         finish: Result<Finish, Vec<u8>>,

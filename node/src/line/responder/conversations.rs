@@ -35,7 +35,7 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Writes the answer for `error`. A refusal's answer begins with `code`, and a failed read's answer names
+    /// Writes the error line for `error`. For a refusal, the text begins with `code`. For a failed read, the text names
     /// `subject`.
     pub(super) fn refuse_storing(&mut self, error: NotStored, code: &str, subject: &str) {
         match error {

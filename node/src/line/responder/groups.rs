@@ -1,4 +1,5 @@
-//! Answers those commands for consumer groups that the responder carries out, rather than the connection's writer.
+//! Answers the consumer-group commands that run in the responder. The connection's writer handles the other group
+//! commands.
 
 use std::{pin::pin, time::Duration};
 
@@ -88,7 +89,7 @@ impl Responder<'_> {
         self.await_member_changes().await
     }
 
-    /// Answers `STOP`, but only once it is committed, so that the client can safely stop this node after the answer.
+    /// Answers `STOP` after it is committed. Once the client has the answer, it can safely shut down this node.
     pub(super) async fn stop(
         &mut self,
         key: &Key,
@@ -169,7 +170,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers `PULL`. The wait for jobs also ends when the client closes its input, because the client may be gone.
+    /// Answers `PULL`. The pull stops waiting for jobs if the client closes its side of the connection, because the
+    /// client might be gone.
     async fn pull(
         &mut self,
         (key, max, begun): (&Key, u64, Option<BegunPull>),
@@ -190,9 +192,9 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // The pull shares a commit with the worker's previous command, but reading the pull's job takes one yield to
-        // the scheduler. Wait for that yield before flushing, so that the answer to the previous command and the job go
-        // out in one write.
+        // The pull shares a commit with the worker's previous command, but its job can be read only after one yield to
+        // the scheduler. Yield here, before flushing, so that the previous command's answer and the job are sent in one
+        // write.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;
         }
@@ -262,8 +264,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers `NACK` by offset: gives back a record that this connection holds, so that it is delivered again. After its
-    /// last attempt, it becomes a dead letter instead.
+    /// Answers `NACK` by offset: releases a record that was delivered to this connection, so that it is redelivered. If
+    /// that was the record's last attempt, it becomes a dead letter instead.
     pub(super) async fn nack(&mut self, topic: &str, group: &str, offset: u64) {
         let was_held = match self.membership(topic, group) {
             Ok(Some(membership)) => membership.nack(offset).await,

@@ -17,8 +17,8 @@ use crate::line::{
     refusals,
 };
 
-/// The subscription name under which a connection's waits for jobs run. All waits count as one subscription, and no
-/// topic can have this name.
+/// The subscription name for a connection's `WAIT` commands. All its waits count as one subscription. The name contains
+/// spaces, so it cannot collide with a topic name.
 const WAITS_SUBSCRIPTION_NAME: &str = "ends of jobs";
 
 impl Responder<'_> {

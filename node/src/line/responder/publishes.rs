@@ -107,9 +107,8 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers a step and its messages with one line. If the step was refused because of one message's id, the client
-    /// must learn which message. So unless the refusal already identifies that message, the line ends with the
-    /// message's position.
+    /// Answers a step and its messages with one line. If one message's id caused a refusal, the client needs to
+    /// identify that message. If several messages have that id, the line therefore ends with the message's position.
     fn answer_step(
         &mut self,
         queue: &str,
@@ -117,8 +116,8 @@ impl Responder<'_> {
         messages: &[CommittedRecord<'_>],
         forwarded: bool,
     ) {
-        // Find the first message that has a refusal of its own. That message caused the step's refusal, unless the step
-        // was refused for another reason.
+        // Find the first message that was itself refused, and not just as part of the batch. It caused the step's
+        // refusal, unless the step was refused for another reason.
         let cause = messages
             .iter()
             .position(|(_, of_message)| is_refusal_cause(*of_message));
@@ -198,8 +197,8 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // An enqueue with `--sole` is classified as a plain publish. If it got a job-specific refusal, answer it like
-        // an enqueue nevertheless.
+        // An `ENQUEUE` with `--sole` is classified as `Request::Publish`. If its refusal is specific to jobs, still
+        // answer it as an enqueue.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)
@@ -309,7 +308,8 @@ impl Responder<'_> {
     }
 }
 
-/// Returns whether the outcome of a message in a refused batch is a reason for that refusal.
+/// Returns whether a message with this outcome caused its batch to be refused. That is false for a duplicate job, and
+/// for a message that was refused only as part of the batch.
 fn is_refusal_cause(outcome: PublishOutcome) -> bool {
     !matches!(
         outcome,

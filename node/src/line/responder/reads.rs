@@ -42,8 +42,8 @@ impl Responder<'_> {
                 next_offset: end.next_offset,
             }
             .write(out),
-            // Refuse a forbidden topic in plain text even if the client asked for JSON, as is done for a line that
-            // cannot be parsed.
+            // Refuse a forbidden topic in plain text, even if the client asked for JSON. Parse errors are reported in
+            // plain text too.
             Err(ReadError::Access(AccessError::Forbidden(error @ Forbidden::Topic { .. }))) => {
                 refusals::write_access_error(error, out);
             }
@@ -86,7 +86,8 @@ impl Responder<'_> {
         }
     }
 
-    /// Writes the lines of a listing, and then the final line that `end` builds from their number.
+    /// Writes one line for each item of a listing. Then writes the final line, which `end` builds from the number of
+    /// items.
     pub(super) async fn list<T>(
         &mut self,
         listing: impl Future<Output = Result<Vec<T>, AccessError>>,

@@ -15,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Tracks when the lag of one subscriber was last checked.
 #[derive(Debug)]
 pub(super) struct Lag {
-    /// The lag, in records, above which the subscriber gets a `LAG` line.
+    /// The subscriber receives a `LAG` line if it is more than this many records behind.
     limit: u64,
     last_check: Option<Instant>,
 }
@@ -28,7 +28,7 @@ impl Lag {
         }
     }
 
-    /// Returns whether the last check is at least [`CHECK_INTERVAL`] ago.
+    /// Returns whether at least [`CHECK_INTERVAL`] has passed since the last check.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.last_check
             .is_none_or(|last_check| now.saturating_duration_since(last_check) >= CHECK_INTERVAL)
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(lag.check(now, "t", 4_097).as_deref(), Some(&b"LAG t 4097\n"[..]));
     }
 
-    /// A lag of 0 must also be checked only once a second, not before every page.
+    /// The lag must be checked only once a second, not before every page, even if the last check found no lag.
     #[test]
     fn the_lag_is_checked_once_a_second_whatever_it_was() {
         let now = Instant::now();

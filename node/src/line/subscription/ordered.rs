@@ -1,5 +1,5 @@
-//! Delivers records in the order in which they were published, for `SUBSCRIBE --order`. Each record is held back for a
-//! while, so that earlier ones can still arrive.
+//! Delivers records sorted by publish time, for `SUBSCRIBE --order`. Each record is held back for a while, so that
+//! records with an earlier publish time can still arrive.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ use wiber_protocol::{
 
 use super::{Subscription, lag::Lag};
 
-/// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
+/// The limits for the records that one subscription holds back. Above either limit, the earliest records are delivered
+/// before their holding time is over.
 const MAX_HELD_RECORDS: usize = 16_384;
 const MAX_HELD_BYTES: usize = 8 << 20;
 /// Approximate memory that the order buffer needs for each record in addition to the record's line, in bytes.
@@ -62,8 +63,8 @@ impl Buffer {
         self.permit.set(self.lines.bytes());
     }
 
-    /// Removes the earliest line if its holding time is over, or if this buffer or all order buffers together exceed
-    /// their limits.
+    /// Removes the earliest line if its holding time is over. Also removes it early if this buffer exceeds its own
+    /// limit, or if all order buffers together exceed the shared limit.
     fn pop(&mut self, now_us: u64) -> Option<Released<Line>> {
         match self.lines.pop(now_us) {
             None if self.permit.is_exceeded() => self.pop_any(),

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Maximum number of busy subscriptions that run before the node's other tasks get a turn. A commit passes through a
-/// dozen tasks, one after another. Without this limit, each of those tasks would first wait for all busy subscriptions
-/// to run.
+/// Maximum number of busy subscriptions that run before the node's other tasks can run. A commit passes through a dozen
+/// tasks, one after another. Without this limit, each of those tasks would wait behind all busy subscriptions.
 pub(in crate::line) const MAX_CONCURRENT_SUBSCRIPTIONS: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// The shortest pause between two pages. A computed pause below this is skipped.
@@ -26,7 +25,8 @@ pub(in crate::line) struct Pace {
 }
 
 impl Pace {
-    /// Returns the pause after a page. `counted_in` stores the last period in which this subscription was counted as busy.
+    /// Counts the subscription as busy, and returns how long it must pause before its next page. `counted_in` stores
+    /// the start of the last period that counted this subscription, so that it is counted only once per period.
     pub(super) fn pause_after_page(
         &mut self,
         counted_in: &mut Option<Instant>,

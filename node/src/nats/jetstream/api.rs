@@ -28,7 +28,7 @@ use super::{
 };
 use crate::nats::VERSION;
 
-/// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
+/// Maximum size of a request. A larger request is truncated to this size, and is then refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum number of attempts for a change that conflicts with other clients' changes of the same stream or consumer.
 const MAX_CHANGE_ATTEMPTS: usize = 8;
@@ -48,7 +48,8 @@ pub(super) struct ApiCall {
     /// Whether the client asks for a higher API level than Wiber has.
     pub needs_newer: bool,
     memory: Option<OwnedSemaphorePermit>,
-    /// Dropped with the call, which wakes the messages that wait for the call. See [`Self::watch_routing`].
+    /// Dropping the call drops this sender, which wakes the messages that are waiting for the call. See
+    /// [`Self::watch_routing`].
     routing: Option<oneshot::Sender<()>>,
 }
 
@@ -66,7 +67,8 @@ pub(super) enum CallStage {
     Arrived,
     /// The client's earlier messages are committed.
     InTurn,
-    /// In addition, this node has applied everything that was committed when the call arrived.
+    /// The client's earlier messages are committed, and this node has applied everything that was committed when the
+    /// call arrived.
     Current,
 }
 
@@ -83,7 +85,7 @@ impl ApiCall {
         }
     }
 
-    /// Waits until the memory budget of all clients has space for the call.
+    /// Reserves the call's size in the input memory budget that all clients share. Waits until there is enough space.
     pub(super) async fn reserve(&mut self, session: &Session) {
         let bytes = self.name.len() + self.reply.len() + self.body.len();
         self.memory = session.input_budget().reserve_for_publishes(bytes).await;
@@ -101,8 +103,8 @@ impl ApiCall {
         Some(answered)
     }
 
-    /// Tries to handle the call as a pull. That works if the consumer is known, and the pull need not wait for a later
-    /// `stage`. Returns whether the call was handled.
+    /// Handles the call if it is a pull that can start or be refused at this `stage`. Returns false if the call is not
+    /// a pull, if this node does not know the consumer, or if the pull must wait for a later stage.
     pub(super) fn try_handle_pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
@@ -125,10 +127,10 @@ impl ApiCall {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // Decide whether the pull can start at this stage. A `no_wait` pull that ends empty tells the client that
-            // there are no more messages. That is only reliable once this node has caught up with the leader. A pull
-            // for which there are unread messages may start earlier, because the commit of their delivery confirms that
-            // the node has caught up.
+            // Decide whether the pull can start at this stage. If a `no_wait` pull ends empty, the client concludes
+            // that there are no more messages. That is reliable only once this node has caught up with the leader. If
+            // the consumer has unread messages, the pull can start earlier, because committing their delivery confirms
+            // that the node has caught up.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
@@ -235,7 +237,7 @@ async fn encode_answer(answer: Value) -> Option<String> {
     runtime::blocking(move || answer.to_string()).await.ok()
 }
 
-/// Returns the name of a request in the `type` of its answer, such as `stream_create`.
+/// Returns the request's name as it appears in the answer's `type` field, such as `stream_create`.
 fn response_type_name(parts: &[&str]) -> String {
     let name = match parts {
         ["INFO"] => &["ACCOUNT", "INFO"],
@@ -295,7 +297,7 @@ impl Api<'_> {
     }
 }
 
-/// Adds the metadata that names the server's version and API level, and the level that this configuration needs.
+/// Adds metadata to `config`: the server's version, the server's API level, and the API level that `config` requires.
 fn with_versions(mut config: Value) -> Value {
     const API_LEVEL_BY_SETTING: [(&str, u64); 5] = [
         ("allow_atomic", 2),
@@ -321,7 +323,7 @@ fn with_versions(mut config: Value) -> Value {
     config
 }
 
-/// Turns the error for a stream or a consumer that was deleted during a listing into `None`.
+/// Converts a 404 error to `None`, so that a listing skips a stream or a consumer that was deleted in the meantime.
 fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match found {
         Err(error) if error.code == 404 => Ok(None),
@@ -329,7 +331,8 @@ fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> 
     }
 }
 
-/// Returns a page of a listing in the field `key`: the names, or their descriptions if the listing `is_full`.
+/// Returns one page of a listing, with the items in the JSON field `key`. The items are the names, or with `is_full`
+/// the results of `describe`.
 async fn page<'a, F: Future<Output = ApiResult>>(
     key: &str,
     names: &'a [Arc<str>],

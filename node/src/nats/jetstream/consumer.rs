@@ -57,7 +57,7 @@ impl NatsPort for JetStream {
     }
 }
 
-/// Handles a confirmation of flow control. `rest` is `<stream>.<consumer>.<number>`.
+/// Handles a client's flow-control confirmation. `rest` is the end of its subject, `<stream>.<consumer>.<number>`.
 pub(super) fn resume_flow(rest: &str, session: &Session) {
     if let [stream, name, number] = rest.split('.').collect::<Vec<_>>()[..]
         && let (Ok(Some(consumer)), Ok(number)) = (session.consumer(stream, name), number.parse())

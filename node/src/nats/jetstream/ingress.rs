@@ -1,5 +1,5 @@
-//! Picks out the messages of one client that concern `JetStream`: messages for streams, acknowledgements and requests.
-//! Messages that arrive together are submitted together.
+//! Handles the `JetStream` messages of one client: publishes to streams, acknowledgements and API requests. Messages
+//! that arrive together are submitted together.
 
 use std::sync::Arc;
 
@@ -51,14 +51,15 @@ impl Ingress {
         self.publisher.session()
     }
 
-    /// If an unanswered request may change which stream stores `subject`, returns a receiver that completes with the
-    /// answer. A message to `subject` must wait for it before being routed.
+    /// Returns a receiver if the client has an unanswered request that can change which stream stores `subject`. The
+    /// receiver completes when that request is answered. The caller must await it before routing a message to
+    /// `subject`.
     pub(in crate::nats) fn pending_routing_change(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
         self.routing.take_if(|_| !subject.starts_with("$JS.API."))
     }
 
-    /// Handles a message if it concerns `JetStream`, and returns whether it does. Afterwards, the caller must call
-    /// [`Self::submit`] if [`Self::is_full`] returns true.
+    /// Handles the message if it is meant for `JetStream`, and returns whether it was handled. Afterwards, the caller
+    /// must call [`Self::submit`] if [`Self::is_full`] returns true.
     pub(in crate::nats) fn try_handle_message(&mut self, message: &AllowedMessage<'_>) -> bool {
         let jetstream = &self.jetstream;
         let answer =
@@ -73,8 +74,8 @@ impl Ingress {
             call.needs_newer =
                 wiber_broker::jetstream::needs_newer_api(&message.body[..message.header_bytes]);
         } else if let Some(delivery) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
-            // `+NXT` acknowledges and also pulls the next message. Its reply subject is for that message, so send no
-            // answer to the acknowledgement.
+            // `+NXT` acknowledges a message and also pulls the next one. The reply subject is meant for the pulled
+            // message, so do not answer the acknowledgement there.
             let pull = message.payload().strip_prefix(b"+NXT");
             let ack = Message {
                 reply: pull.map_or(message.reply, |_| ""),
@@ -125,9 +126,9 @@ impl Ingress {
         self.submit().await;
     }
 
-    /// Waits until this node knows the streams that were created before the last read from the client, perhaps through
-    /// another node. Without this wait, the first message to a new stream could get "no responders". Gives up quickly,
-    /// because core NATS must work without a leader.
+    /// Waits until this node has applied every stream creation from before the last read of the client's socket. A
+    /// stream could have been created through another node. Without this wait, the first message to that stream could
+    /// fail with "no responders". The wait has a short timeout, because core NATS must work without a leader.
     pub(in crate::nats) async fn catch_up(&mut self) {
         if std::mem::replace(&mut self.has_caught_up, true) {
             return;
@@ -138,7 +139,8 @@ impl Ingress {
     }
 }
 
-/// Stores the answers, deliveries and republished messages that this node sends to the subjects of streams. Runs forever.
+/// Stores this node's own messages (answers, deliveries and republished messages) if their subject belongs to a stream.
+/// Runs forever.
 pub(super) async fn store_own_messages(jetstream: Arc<JetStream>) {
     let (node, sink) = (&jetstream.node, jetstream.hub.router.lock().sink.clone());
     let mut ingress = Ingress::new(jetstream.clone(), &node.session);

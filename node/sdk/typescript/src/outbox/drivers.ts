@@ -10,7 +10,10 @@ export interface Database {
 }
 
 export interface TxOption {
-  /** The client of an open transaction. The job becomes a row of the outbox, and exists only if that commits. By default the job is stored at once. */
+  /**
+   * The database client of an open transaction. The job is written to the outbox table, and is enqueued only if the
+   * transaction commits. By default the job is stored at once.
+   */
   tx?: Database;
 }
 
@@ -24,8 +27,8 @@ export const NOW_MS = {
 };
 
 /**
- * Fits any other client to the outbox. `query` runs one statement and returns its rows as objects. The statement has `$1`,
- * `$2` and so on for its values, or in SQLite `?`.
+ * Wraps a database client other than `pg` for the outbox. `query` must run one statement and return its rows as
+ * objects. The statement's placeholders are `$1`, `$2` and so on in PostgreSQL, and `?` in SQLite.
  */
 export function adapter(query: (sql: string, values: Value[]) => unknown, dialect: Dialect = "postgresql"): Database {
   return {
@@ -46,7 +49,10 @@ export function dialectOf(database: Database): Dialect {
   throw new TypeError('the outbox needs a client or pool of pg; for another client, use adapter of "wiber/outbox"');
 }
 
-/** @internal Clients return a `bigint` as a string, a number or a BigInt, so each reader converts it. */
+/**
+ * @internal Runs one statement and returns its rows. A `bigint` column arrives as a string, a number or a BigInt,
+ * depending on the client, so the caller must convert it.
+ */
 export async function run<Row = Record<string, unknown>>(database: Database, sql: string, ...values: Value[]): Promise<Row[]> {
   const dialect = dialectOf(database);
   let count = 0;

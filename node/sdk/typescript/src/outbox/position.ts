@@ -1,11 +1,11 @@
 /**
- * A relay's side of the cluster: it stores batches of jobs, each together with a *position* that prevents
- * duplicates.
+ * Stores a relay's batches of jobs in the cluster. Each batch includes a *position*, which prevents duplicates.
  *
- * The position is a key whose value lists the rows of the last batch. A relay reads the position, takes these rows
- * out of the table, and selects the next rows. It stores them with a new position, on condition that the old
- * position is unchanged. So a batch is stored only if all earlier batches had left the table when it was selected.
- * No rule depends on time, or on the order of commits.
+ * The position is a key in the topic `wiber.outbox`. Its value lists the rows of the last batch. A relay reads the
+ * position, removes these rows from the table, and selects the next rows. It then stores their jobs and a new
+ * position in one batch, on condition that the old position is unchanged. So a batch is stored only if all earlier
+ * batches had been removed from the table before its rows were selected. None of this depends on time, or on the
+ * order of commits.
  */
 
 import { type Cluster, NO_OLDER_FORM } from "../cluster.js";
@@ -29,7 +29,10 @@ export interface Row {
   queue: string;
   id: string;
   declaration: string;
-  /** The options of `PUBLISH`, and the further ones of `ENQUEUE`, each after a space. */
+  /**
+   * `options` contains the options of `PUBLISH`, and `terms` the additional options of `ENQUEUE`. Each option
+   * begins with a space.
+   */
   options: string;
   terms: string;
   body: Uint8Array;
@@ -40,7 +43,10 @@ export function listed(rows: Row[]): Listed {
   return rows.map((row) => [Number(row.seq), row.token]);
 }
 
-/** Returns false for a row that would not be one job in the line protocol, as after an edit by hand. */
+/**
+ * Returns whether the row encodes to exactly one job in the line protocol. A row that was edited by hand can fail
+ * this check.
+ */
 export function isSound(row: Row): boolean {
   return (
     /^[0-9a-f]+ \S+ \S+$/.test(`${row.token} ${row.queue} ${row.id}`) &&
@@ -51,8 +57,8 @@ export function isSound(row: Row): boolean {
 }
 
 function commandOf(row: Row, verb: string): Commands {
-  // Turn the delay into a date, counted from the insert. The date is then the same in each retry, which the check for
-  // duplicates requires.
+  // Replace `--delay` with an `--at` date, counted from the row's insert. Every retry then sends the same date, so the
+  // cluster can recognise it as a duplicate.
   let options = row.options.replace(DELAY, (_, ms) => ` --at ${((Number(row.created) + Number(ms)) / 1000).toFixed(3)}`);
   if (verb === "ENQUEUE") options += row.terms + (options.includes(` --header ${RESULT_TTL}=`) ? "" : " --keep-result 0");
   return framed(`${verb} ${row.queue} ${row.body.length} --id ${row.id}${options}`, row.body);
@@ -71,7 +77,10 @@ export class Position {
     this.#key = required(identity, "the identity of an outbox");
   }
 
-  /** Returns the rows of the last batch. They must leave the table before the next rows are selected. */
+  /**
+   * Returns the rows of the last stored batch. The caller must remove them from the table before it selects the
+   * next rows.
+   */
   async read(): Promise<Listed> {
     const command = line(["READ", TOPIC], { key: this.#key });
     const [record] = (await this.cluster.ask(command, { cluster: this.clusterId })).records;
@@ -96,11 +105,11 @@ export class Position {
   }
 
   /**
-   * Stores the jobs together with the new position. In a refusal, `index` 0 means the position, and the rows count
-   * from 1.
+   * Stores the jobs and the new position in one batch. If the cluster refuses it, the error's `index` is 0 for the
+   * position, 1 for the first row, and so on.
    *
-   * The position's message has no id. So if a stored batch is repeated, it gets `key_mismatch`, just like the batch
-   * of a relay that has lost a race.
+   * The position's message has no id, so it is not deduplicated. Resending a stored batch therefore fails with
+   * `key_mismatch`, just as if another relay had moved the position first.
    */
   async advance(rows: Row[]): Promise<void> {
     const [value, count] = [JSON.stringify({ rows: listed(rows) }), rows.length + 2];
@@ -121,15 +130,15 @@ export class Position {
     }
   }
 
-  /** Returns whether a refusal only says that the cluster has had this job before. */
+  /** Returns whether `error` means only that the cluster has already stored this row's job. */
   async isDuplicate(row: Row, error: Refused): Promise<boolean> {
     if (error.code !== "id_conflict") return error.code === "already_stored";
     // The id is the row's random token, so no other row has it. The conflict then means that this job was stored
     // before, and was cancelled during its delay.
     if (row.id === row.token) return true;
     if (!DELAY.test(row.options)) return false;
-    // Two equal jobs with a delay get different dates, so the cluster reports a conflict. Fetch the existing job, and
-    // compare the data here.
+    // Two rows with the same id, data and delay are sent with different `--at` dates, so the cluster reports a conflict
+    // instead of a duplicate. Fetch the existing job, and compare the data here.
     try {
       const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true, older: NO_OLDER_FORM });
       const text = answer.document<{ text?: string | null } | null>()?.text;

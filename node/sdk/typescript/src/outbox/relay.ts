@@ -1,4 +1,4 @@
-/** Moves the rows of an outbox to the cluster. `position.ts` says why each becomes one job. */
+/** Moves the rows of an outbox to the cluster. `position.ts` explains why each row becomes exactly one job. */
 
 import { events, performance, types } from "../builtins.js";
 import { type Client, defaultClient } from "../client.js";
@@ -14,28 +14,35 @@ import { COLUMNS, isSound, type Listed, listed, Position, type Row } from "./pos
 import { Reports } from "./reports.js";
 import { firstState, WAITING } from "./table.js";
 
-/** A batch has at most so many rows and bytes, or one larger row. Further rows stay in the table. */
+/**
+ * The size limits of a batch. A row larger than `MAX_BYTES` is sent alone. Rows that do not fit stay in the table
+ * for the next batch.
+ */
 const [MAX_ROWS, MAX_BYTES] = [MAX_BATCH - 1, 1 << 20];
 const MAX_PRUNED_ROWS = 10_000;
 const [CHECK_MS, PAUSE_MS, STOP_MS, BEHIND_MS] = [5_000, 1_000, 5_000, 30_000];
 /** The refusals that no retry can fix. After any other refusal, the relay pauses the row's queue. */
 const PERMANENT = /^(too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch)$/;
 
-/** The outbox belongs to another cluster than the client's. */
+/** The outbox belongs to one cluster, but the client is connected to another. */
 class OtherCluster extends WiberError {}
 
 export interface RelayOptions {
-  /** The client of the cluster that gets all jobs of this outbox. The default is `defaultClient()`. */
+  /** The client for the cluster that receives this outbox's jobs. The default is `defaultClient()`. */
   client?: Client;
-  /** A relayed row stays in the table so long, so that `resume` can repeat it after a restore. The default is 0. */
+  /**
+   * How long a relayed row stays in the table. After a cluster restore, `resume` can relay the kept rows again. The
+   * default is 0.
+   */
   keepMs?: number;
-  /** An idle relay looks for rows so often. The default is 25. */
+  /** How often an idle relay polls for new rows. The default is 25 ms. */
   intervalMs?: number;
 }
 
 /**
- * Moves the rows of an outbox to the cluster, from now until `stop`. Any number of relays may serve one outbox. `database`
- * is a pool, or an adapter that reconnects by itself and is in no transaction.
+ * Moves the rows of an outbox to the cluster. It starts when it is constructed, and runs until `stop` is called.
+ * Any number of relays can serve one outbox. `database` must be a pool, or an adapter that reconnects by itself and
+ * is not inside a transaction.
  */
 export class Relay {
   /** Why the relay cannot work at the moment. */
@@ -65,13 +72,19 @@ export class Relay {
     void this.#serve(client, () => new Mover(database, client.cluster, ...times, this.#reports));
   }
 
-  /** Moves a last batch, and waits at most five seconds for that. Further rows stay for the next relay. */
+  /**
+   * Moves one last batch and stops the relay. Waits at most five seconds. Any remaining rows stay in the table for
+   * the next relay.
+   */
   async stop(): Promise<void> {
     this.#stopping.set();
     await this.#ended.wait(STOP_MS);
   }
 
-  /** Waits for a stop, in a program that only relays. If the nodes refuse the login for 30 s, stops and throws. */
+  /**
+   * Resolves when the relay has stopped. Use it in a program that only runs a relay. If the nodes refuse the login
+   * for 30 s, the relay stops and the promise rejects.
+   */
   wait(): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#waiting.push(reject);
@@ -111,15 +124,18 @@ export class Relay {
   }
 }
 
-/** The state of a relay between two failures. */
+/** Moves batches for a relay. After each failure, the relay starts over with a new `Mover`. */
 class Mover {
-  /** How many batches in a row have found that another relay had moved the position. */
+  /** The number of consecutive batches that were refused because another relay had moved the position. */
   lostRaces = 0;
   #position: Position | undefined;
   #nextCheckMs = 0;
-  /** The maximum number of rows in the next batch. It shrinks until a refused row is alone, and then grows again. */
+  /**
+   * The maximum number of rows in the next batch. After a refusal, the limit shrinks until the refused row is sent
+   * alone. It doubles after each stored batch.
+   */
   #limit = MAX_ROWS;
-  /** The queues that take no jobs at the moment, and when to try each again. */
+  /** The queues that currently refuse jobs. Maps each queue to the time of the next try. */
   readonly #held = new Map<string, number>();
 
   constructor(
@@ -137,7 +153,8 @@ class Mover {
     this.lostRaces = 0;
     if (!rows[0]) {
       this.#limit = MAX_ROWS;
-      // Pause longer after a slow query, so that the backlog of a held queue does not keep the database busy.
+      // Pause longer after a slow query. The query has to skip the rows of the queues in `#held`, and a large backlog
+      // there would otherwise keep the database busy.
       return Math.max(this.intervalMs, Math.min(4 * (performance.now() - beganMs), PAUSE_MS));
     }
     if (!isSound(rows[0])) {
@@ -213,8 +230,8 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    // Pass the limit as a subquery, so that the planner cannot see it and follows the index instead of sorting. The
-    // planner would choose badly, because the table's statistics never predict a backlog.
+    // Hide the limit from the query planner in a subquery, so that the planner scans the index instead of sorting. With
+    // a visible limit it would choose badly, because the table's statistics never predict a backlog.
     const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;
@@ -235,7 +252,7 @@ class Mover {
     return rows;
   }
 
-  /** Removes the relayed rows from the waiting rows. */
+  /** Deletes the relayed rows, or marks them as relayed if `keepMs` is set. */
   async #settle(rows: Listed): Promise<void> {
     if (rows.length === 0) return;
     if (!rows.every(([, token]) => /^[0-9a-f]+$/.test(token)))

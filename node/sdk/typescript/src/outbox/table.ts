@@ -11,7 +11,7 @@ const RANDOM = { postgresql: "cast(gen_random_uuid() as text)", sqlite: "lower(h
 export function schema(dialect: Dialect = "postgresql"): string[] {
   const isSqlite = checked(dialect) === "sqlite";
   const serial = isSqlite ? "integer primary key autoincrement" : "bigint generated always as identity primary key";
-  // A failover of the database can hand out a `seq` again. The random `token` tells such rows apart.
+  // After a database failover, two rows can be assigned the same `seq`. The random `token` distinguishes them.
   return [
     `create table if not exists wiber_outbox (seq ${serial}, token text not null, queue text not null, ` +
       "job_id text not null, declaration text not null, options text not null, terms text not null, " +
@@ -37,8 +37,9 @@ export async function createTable(database: Database): Promise<void> {
     for (const statement of schema("sqlite")) await run(database, statement);
     return;
   }
-  // Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough: it fails
-  // during a concurrent creation, and for an index it waits for all writers.
+  // Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough: `create
+  // table` still fails if another session creates the table concurrently, and `create index` still waits for all
+  // writers.
   const lock = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))";
   const isMissing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null";
   await run(database, `do $$ begin if ${isMissing} then ${lock}; ${schema().join("; ")}; end if; end $$`);
@@ -50,9 +51,12 @@ export interface Status {
   waiting: number;
   /** The age of the oldest waiting row, or 0. */
   lagMs: number;
-  /** The number of rows that the cluster has refused for good. Their column `error` has the cause. */
+  /** The number of rows that the cluster has refused permanently. Their `error` column contains the cause. */
   setAside: number;
-  /** The time since a relay last reached both the table and the cluster. A relay notes that every five seconds. */
+  /**
+   * The time since a relay last reached both the table and the cluster. A working relay resets it every five
+   * seconds.
+   */
   unservedMs: number;
 }
 
@@ -68,16 +72,21 @@ export async function status(database: Database): Promise<Status> {
   return { waiting: number("waiting"), lagMs: number("lag"), setAside: number("aside"), unservedMs: number("unserved") };
 }
 
-/** Makes the outbox in a copy of a database independent of the original. Call it before a relay serves the copy. */
+/**
+ * Assigns a new identity to the outbox, so that a copy of a database does not share its relay position with the
+ * original. Call it on the copy before you start a relay there.
+ */
 export async function renewIdentity(database: Database): Promise<void> {
   await run(database, `update wiber_outbox_state set identity = ${RANDOM[dialectOf(database)]}, cluster = null`);
 }
 
 /**
- * Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again.
+ * Assigns the outbox to a restored or new cluster, so that the relays can continue. Returns the number of rows that
+ * will be relayed again.
  *
- * `since` is the moment to which the cluster was restored. The kept rows that were relayed since then are relayed
- * again; with `null`, no rows are. If the outbox belongs to this cluster already, nothing changes.
+ * `since` is the cluster's restore point. Rows that were relayed at that time or later are relayed again, if
+ * `keepMs` has kept them in the table. If `since` is `null`, no row is relayed again. If the outbox already belongs
+ * to this cluster, nothing changes.
  */
 export async function resume(database: Database, since: Date | null, options: { client?: Client } = {}): Promise<number> {
   if (!(since === null || (since instanceof Date && Number.isFinite(since.getTime()))))

@@ -1,4 +1,5 @@
-//! Sends messages without a consumer: one in a JSON answer, or one or several directly.
+//! Answers requests that read messages without a consumer. A normal get returns one message inside a JSON answer. A
+//! direct get sends one or more messages directly to the reply subject.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::json;
@@ -15,9 +16,9 @@ use wiber_protocol::record::Record;
 
 use super::{Api, ApiResult};
 
-/// Why a direct request gets no message.
+/// The reason why a direct get returns no message.
 pub(super) enum NotSent {
-    /// The stream does not answer such requests.
+    /// The stream does not allow direct gets.
     NoResponders,
     Status(String),
 }

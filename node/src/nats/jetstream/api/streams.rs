@@ -34,7 +34,7 @@ struct ListRequest {
 #[serde(default, deny_unknown_fields)]
 struct DeleteRequest {
     seq: u64,
-    /// Ignored: cleaning later erases a deleted message regardless of this flag.
+    /// Ignored, because a deleted message is always erased later, when the log is cleaned.
     #[serde(rename = "no_erase")]
     _no_erase: bool,
 }

@@ -1,4 +1,4 @@
-//! The totals of all streams, for the account's description and the monitoring port.
+//! Computes the totals of all streams, for the account info and the monitoring port.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -51,8 +51,9 @@ impl JetStream {
         cluster
     }
 
-    /// Returns the field `cluster` of a stream or a consumer that is configured with `copies` replicas. Tools compare the
-    /// listed replicas with that number, so surplus replicas are left out, starting with those that are not current.
+    /// Returns the `cluster` field for a stream or a consumer that is configured with `copies` replicas. Tools compare
+    /// the number of listed replicas with `copies`, so surplus replicas are left out. Replicas that are not current are
+    /// left out first.
     pub(super) fn describe_replicas(&self, copies: usize) -> Value {
         let mut cluster = self.describe_cluster();
         if let Some(replicas) = cluster.get_mut("replicas").and_then(Value::as_array_mut) {
@@ -78,7 +79,7 @@ impl JetStream {
         })
     }
 
-    /// Returns the totals of `/jsz`, as this node knows them.
+    /// Returns the totals for `/jsz`, from this node's local state.
     pub(in crate::nats) fn usage(&self, session: &Session) -> Value {
         let totals = session.stream_totals();
         let mut usage = self.usage_of(&totals);
@@ -91,8 +92,8 @@ impl JetStream {
             usage[name] = json!(count);
         }
         usage["config"] = json!({ "max_memory": -1, "max_storage": -1, "sync_always": true });
-        // Leave `cluster_size` out. With that field, the autoscaler KEDA would search for each consumer's leader, which
-        // is needless because every node has the current figures.
+        // Leave `cluster_size` out. If that field is present, the autoscaler KEDA searches for each consumer's leader.
+        // The search is unnecessary here, because every node has the current figures.
         usage["meta_cluster"] = self.describe_cluster();
         usage
     }

@@ -1,4 +1,4 @@
-//! A delivery as the client gets it.
+//! Formats a delivery for the client.
 
 use std::borrow::Cow;
 
@@ -57,11 +57,11 @@ impl<'a> OutgoingDelivery<'a> {
     }
 }
 
-/// Returns the reply subject of a delivery, from which clients read the message's metadata. `remaining` is the number
-/// of new messages after this one.
+/// Returns the reply subject of a delivery. Clients parse the message's metadata from this subject. `remaining` is the
+/// number of new messages after this one.
 ///
-/// The nanosecond digits of the timestamp carry the `receipt_id`. That id identifies the consumer when the client
-/// acknowledges the delivery together with a new message (a finish).
+/// The timestamp's last three digits (the nanoseconds) encode `receipt_id`. This id identifies the consumer in a
+/// finish, where the client acknowledges the delivery together with a new message.
 pub(super) fn ack_subject(
     (stream, consumer): (&str, &str),
     receipt_id: u64,

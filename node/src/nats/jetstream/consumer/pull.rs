@@ -22,7 +22,7 @@ const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
 /// pause when twice this many bytes are unconfirmed.
 const FLOW_CONTROL_WINDOW_BYTES: usize = 1 << 20;
 
-/// How many more messages and bytes a request may receive.
+/// The number of messages and bytes that a request can still receive.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     pub messages: u64,
@@ -55,7 +55,7 @@ pub(super) struct FlowControl {
     pub number: u64,
     /// The bytes that were sent and not confirmed.
     pub bytes: usize,
-    /// If the client has been asked for a confirmation, the part of `bytes` that this confirmation will cover.
+    /// Set while a confirmation request is outstanding: the number of `bytes` that the confirmation will cover.
     pub requested: Option<usize>,
 }
 
@@ -63,24 +63,24 @@ pub(super) struct FlowControl {
 pub(super) struct Pull {
     pub reply: String,
     pub budget: Budget,
-    /// Whether the request ends as soon as there are no more messages. A `no_wait` request with `expires` waits for its
-    /// first message.
+    /// Whether the request ends as soon as there are no more messages. For a `no_wait` request with `expires`, this
+    /// becomes true only after the request's first message.
     pub ends_when_empty: bool,
     pub no_wait: bool,
     /// Whether this node is known to have applied everything that was committed when the request arrived.
     pub is_confirmed: bool,
-    /// Whether the request has got no message yet.
+    /// Whether the request has not received any message yet.
     pub is_fresh: bool,
     pub expires: Option<Instant>,
     /// The interval of heartbeats, and the time of the next one.
     pub heartbeat: Option<(Duration, Instant)>,
-    /// For a push consumer: `(queue group, whether other nodes know the consumer)`. The queue group may be empty.
-    /// `None` for a pull.
+    /// `(queue group, is_shared)` for a push consumer, and `None` for a pull. The queue group is empty if there is
+    /// none. `is_shared` is true if the consumer exists on all nodes.
     pub group: Option<(String, bool)>,
     pub flow: Option<FlowControl>,
     /// The request's sequence number: the value of [`super::pulls::Pulls::added`] before this request was added.
     pub serial: u64,
-    /// The user's restriction to some subjects of the stream, if there is one.
+    /// Set if the user is allowed to read only some of the stream's subjects.
     pub limit: Option<SubjectLimit>,
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -114,7 +114,8 @@ impl Pull {
         }
     }
 
-    /// Returns the endless request of a push consumer. `flow_prefix` begins the subjects of its flow control.
+    /// Creates the never-ending request that represents a push consumer's subscription. `flow_prefix` is the prefix of
+    /// its flow-control subjects.
     pub(super) fn for_push_consumer(
         config: &ConsumerConfig,
         is_shared: bool,
@@ -162,7 +163,7 @@ impl Pull {
         }
     }
 
-    /// If flow control has paused the deliveries, returns the subject on which the client must confirm.
+    /// If flow control has paused the deliveries, returns the subject for the confirmation that resumes them.
     pub(super) fn stalled_flow_subject(&self) -> Option<String> {
         let flow = self
             .flow
@@ -188,7 +189,8 @@ impl Pull {
         self.send(router, &message);
     }
 
-    /// Ends the request with a status message that says how much of the request was not delivered.
+    /// Ends the request with a status message. Its headers report the number of requested messages and bytes that were
+    /// not delivered.
     pub(super) fn end(&self, router: &mut Router, status: &str) {
         let Budget { messages, bytes } = self.budget;
         self.send_status(

@@ -1,6 +1,6 @@
-//! The requests for a consumer's messages that wait on this node. Does no I/O and reads no clock.
+//! The requests that are waiting on this node for a consumer's messages. This module does no I/O and reads no clock.
 //!
-//! The requests take turns, one message each.
+//! The requests are served round-robin, one message at a time.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -13,8 +13,8 @@ use wiber_broker::{
 use super::pull::{Budget, Pull};
 use crate::nats::{op::Message, router::Router};
 
-/// Maximum number of bytes that may wait to be sent to a client. Above this, the client gets no messages until it has
-/// read some.
+/// Maximum size of a client's unsent output, in bytes. Above this size, the client receives no further messages until
+/// it has read some of that output.
 const MAX_BACKLOG: usize = 4 << 20;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
     /// The number of requests that were ever added.
     pub added: u64,
-    /// How many of the requests counted in `added` were willing to wait for messages.
+    /// The number of requests in `added` that were added with `ends_when_empty` false, and so wait for messages.
     added_patient: u64,
     /// Whether the consumer is deleted.
     pub is_closed: bool,
@@ -48,7 +48,7 @@ impl Pulls {
         was_waiting
     }
 
-    /// Ends each request whose client lacks the right to read everything that a consumer with `config` delivers.
+    /// Ends each request whose client is not allowed to read all subjects that a consumer with `config` delivers.
     pub(super) fn end_forbidden(&mut self, router: &mut Router, config: &Arc<ConsumerConfig>) {
         self.waiting.retain_mut(|pull| {
             let checked = pull.limit.as_mut().map_or(Ok(()), |limit| limit.check(config));
@@ -98,8 +98,8 @@ impl Pulls {
         })
     }
 
-    /// Returns how many of `count` messages the waiting requests can receive. `size` returns the size of the message at
-    /// a position. If the first message is too large for every request, ends the requests.
+    /// Returns how many of the next `count` messages fit the budgets of the waiting requests. `size(i)` returns the
+    /// size of message `i`. If the first message is too large for every request, ends all requests with status 409.
     pub(super) fn count_accepted_messages(
         &mut self,
         router: &mut Router,
@@ -124,8 +124,8 @@ impl Pulls {
         taken
     }
 
-    /// Calls `serve` with only the older requests: those that are still waiting and were among the first `added`
-    /// requests ever added.
+    /// Calls `serve` while hiding the newer requests, whose `serial` is `added` or higher. Afterwards they are put back
+    /// at the end of the queue.
     pub(super) fn with_oldest_requests<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
@@ -143,8 +143,8 @@ impl Pulls {
         while let Some(mut pull) = self.waiting.pop_front() {
             match pull.backlog(router) {
                 None => continue,
-                // Skip a slow client only while other requests remain to be tried. If all clients are slow, one of them
-                // still gets the message, because the delivery is already counted.
+                // Skip a slow client only while there are other requests to try. If all clients are slow, send the
+                // message to one of them anyway, because the delivery is already counted.
                 Some(MAX_BACKLOG..) if congested < self.waiting.len() => {
                     congested += 1;
                     self.waiting.push_back(pull);
@@ -195,7 +195,7 @@ impl Pulls {
         unsure.is_none()
     }
 
-    /// Ends each non-waiting request among the first `added` requests.
+    /// Ends the requests that have `ends_when_empty` set and a `serial` below `added`. Sends `status` to each of them.
     pub(super) fn end_no_wait_requests(&mut self, router: &mut Router, added: u64, status: &str) {
         self.waiting.retain(|pull| {
             let ends = pull.ends_when_empty && pull.serial < added;

@@ -31,7 +31,7 @@ pub(in crate::nats) struct WaitingPulls {
 #[derive(Default)]
 struct Inner {
     pulls: Pulls,
-    /// The consumer's configuration when the broker last asked how many messages are wanted.
+    /// The consumer's configuration at the broker's last call of `demand`.
     config: Arc<ConsumerConfig>,
     /// When to check next for expired requests and due heartbeats.
     tick_at: Option<Instant>,
@@ -55,8 +55,8 @@ impl WaitingPulls {
         change(&mut self.inner.lock(), &mut self.jetstream.hub.router.lock())
     }
 
-    /// Adds a request for messages. `is_current` means that this node has applied a read index obtained after the request
-    /// arrived. The error is the status for the client.
+    /// Adds a request for messages. `is_current` means that this node has applied a read index that it obtained after
+    /// the request arrived. On failure, returns the status to send to the client, such as `409 Consumer Deleted`.
     pub(in crate::nats) fn pull(
         session: &Session,
         consumer: &NatsConsumer,

@@ -16,14 +16,14 @@ pub(in crate::nats) struct PullRequest {
     pub idle_heartbeat: u64,
     pub max_bytes: i64,
     pub no_wait: bool,
-    /// This field and the next two belong to the NATS feature of priority groups.
+    /// `min_pending`, `min_ack_pending` and `id` belong to the NATS priority groups feature.
     pub min_pending: i64,
     pub min_ack_pending: i64,
     pub id: String,
 }
 
 impl PullRequest {
-    /// Parses a request. The error is the status that the client gets.
+    /// Parses a request. On failure, returns the status to send to the client.
     pub(in crate::nats) fn parse(body: &[u8]) -> Result<Self, String> {
         let body = body.trim_ascii();
         if !body.starts_with(b"{") {
@@ -47,7 +47,7 @@ impl PullRequest {
         Ok(request)
     }
 
-    /// Checks the request against the consumer's limits. The error is the status that the client gets.
+    /// Checks the request against the consumer's limits. On failure, returns the status to send to the client.
     pub(super) fn check(&self, config: &ConsumerConfig) -> Result<(), String> {
         let exceeds = |asked: u64, max: i64| u64::try_from(max).is_ok_and(|max| max > 0 && asked > max);
         Err(if config.is_push() {
