@@ -8,7 +8,7 @@ import { z } from "zod";
 const [JOBS, CONCURRENCY, DATA] = [20_000, 64, { text: "x".repeat(245) }];
 const KINDS = ["plain handler", "task", "task with Zod"];
 
-/** Returns the jobs a second, and the worker's microseconds of processor time for a job. */
+/** Returns the throughput in jobs per second, and the worker's CPU time per job in microseconds. */
 async function measure(kind: string): Promise<number[]> {
   const queue = new Queue<typeof DATA>(`bench-${process.pid}`);
   await queue.enqueueMany(Array(JOBS).fill(DATA), { name: kind === "plain handler" ? undefined : "t" });

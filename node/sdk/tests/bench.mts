@@ -1,4 +1,4 @@
-/** For `./dev bench`: one process adds, runs or awaits jobs. Prints the seconds that the task measures. */
+/** A benchmark process for `./dev bench`. It enqueues, runs or awaits jobs, and prints the measured time in seconds. */
 
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -16,7 +16,7 @@ interface Library<Job> {
   add(): Promise<Job>;
   /** Returns the function that awaits a job's result. */
   listen(): Promise<(job: Job) => Promise<unknown>>;
-  /** Returns the function that stops the worker, and waits for its acknowledgements. */
+  /** Starts a worker. Returns a function that stops the worker and waits until its jobs are acknowledged. */
   work(handle: (data: typeof DATA) => unknown, concurrency: number): () => Promise<void>;
 }
 
@@ -88,7 +88,10 @@ function tasksOf<Job>(library: Library<Job>): Record<string, () => Promise<numbe
       return repeat(async () => assert.equal(await resultOf(await library.add()), "done")).finally(stop);
     },
 
-    /** All jobs are awaited, and end one by one. Returns the median time from a handler's return to its result. */
+    /**
+     * Awaits all jobs, then runs them one at a time. Returns the median delay between a handler's return and the
+     * arrival of its result.
+     */
     async late() {
       const [resultOf, jobs] = [await library.listen(), await addAll()];
       const waits = jobs.map((job) => resultOf(job).then((endedMs) => performance.now() - Number(endedMs)));

@@ -1,8 +1,8 @@
-"""For `./dev bench tasks`: compares two processes with one, tasks with plain handlers, and children with plain
-jobs.
+"""The benchmark behind `./dev bench tasks`. Compares two processes with one process, tasks with plain handlers, and
+child jobs with plain jobs.
 
-On a private node, a worker gets a paused backlog, and is timed from the resumption to the last job's end. The
-compared variants run alternately.
+Each run fills a paused queue on a private node, and measures the time from resuming the queue until the last job
+ends. The variants under comparison run alternately.
 """
 
 import os

@@ -1,4 +1,4 @@
-/** What the library does before its first job: it chooses a node, and declares the queue. */
+/** Tests the library's setup before its first job: choosing a node, and declaring the queue. */
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -71,7 +71,7 @@ test("a worker joins at the leader if it was given that address", async () => {
     socket.write("LEADER\n");
     return `${await once(socket, "data").finally(() => socket.destroy())}` === "OK leader null\n";
   };
-  // Tolerate some failed rounds, because an election can disturb one.
+  // Tolerate a few failed rounds, because a leader election can make a round fail.
   for (let [row, misses] = [0, 0]; row < 10; row++)
     if (!(await leads(await joinedAt(addresses)))) assert(++misses < 4, "the workers join at followers");
 });

@@ -1,4 +1,4 @@
-/** What `test_scenarios.py` asks of the TypeScript library. */
+/** The TypeScript driver for the scenarios in `test_scenarios.py`. */
 
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,6 @@
-"""What `test_scenarios.py` asks of the Python library. With `async` as its first word, it uses that form."""
+"""The Python driver for the scenarios in `test_scenarios.py`. Uses the `async` API if its first argument is
+`async`.
+"""
 
 import asyncio
 import contextlib
@@ -32,7 +34,7 @@ def begin(job: wiber.Job) -> float:
         deferred.add(job.id)
         raise wiber.Defer(0.05)
     if kind == "block":
-        # This keeps the interpreter's lock, so no other thread runs.
+        # A call through `PyDLL` does not release the GIL, so this sleep blocks all other threads.
         ctypes.PyDLL(None).sleep(int(ms) // 1000)
     return int(ms) / 1000 if kind == "sleep" else 0
 

@@ -1,4 +1,4 @@
-//! What `test_scenarios.py` asks of the Rust library.
+//! The Rust driver for the scenarios in `test_scenarios.py`.
 
 use std::{collections::BTreeSet, error::Error, path::Path, sync::Mutex, time::Duration};
 

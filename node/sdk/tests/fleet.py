@@ -1,4 +1,6 @@
-"""Runs one of each long-running program, with nodes whose names, addresses and files a test can change."""
+"""Runs one instance of each long-running program against a cluster. A test can change the nodes' names, addresses
+and files.
+"""
 
 import json
 import os

@@ -86,8 +86,8 @@ test("jobs are searched and steered by a filter, under ten thousand waits", { sk
   assert.deepEqual([found.length, found[0]?.text, found.at(-1)?.text], [1_100, "9999", "8900"]);
   assert.equal((await queue.search({ find: "INVOICE" }))[0]?.state, "delayed");
   await assert.rejects(queue.cancelMatching({ key: undefined }), /a value for each/);
-  // The count may be too low: on a slow machine, a part of the cancellation can be retried at another node, and is then
-  // not counted.
+  // Do not expect the exact count. On a slow machine, a part of the cancellation can be retried at another node, and
+  // the jobs of that part are then missing from the count.
   assert((await queue.cancelMatching({ name: "bulk" })).count > 1_000);
   assert.equal((await queue.retryMatching({ state: "delayed" })).count, 1);
   assert.deepEqual(new Set(await ends), new Set(["JobCancelled"]));

@@ -1,4 +1,4 @@
-/** The parts of the TypeScript library that the scenarios leave out. */
+/** Tests the parts of the TypeScript library that `test_scenarios.py` does not cover. */
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -1,6 +1,8 @@
-"""Real nodes that a test can kill, pause, cut off and restore. It talks to them without the libraries.
+"""Starts real nodes that a test can kill, pause, cut off and restore. This module talks to the nodes directly,
+without the client libraries.
 
-The tests and benchmarks in end2end start their nodes with this module, too. `./dev` puts it on their path.
+The tests and benchmarks in end2end also use this module to start their nodes. `./dev` adds it to their import
+path.
 """
 
 import json
@@ -39,7 +41,7 @@ class Nodes:
     def __init__(self, folder: Path, count: int = 3, first_port: int = 0, *, has_nats: bool = False) -> None:
         self.folder, self.config = folder, folder / "cluster.yaml"
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        # Like `wiber up`, a cluster claims its ports by the first UDP port.
+        # Reserve the cluster's range of ports by binding the first port as a UDP socket. `wiber up` does the same.
         self._claim = socket.socket(type=socket.SOCK_DGRAM)
         while not first_port:
             first_port = random.choice([6_000, 6_300, 6_600]) + random.randrange(0, 96, 3)
@@ -109,7 +111,9 @@ class Nodes:
         return subprocess.run(program, cwd=self.folder, check=True, stdout=subprocess.PIPE, text=True).stdout
 
     def switch_format(self) -> None:
-        """Repeats the command until the leader knows the versions of all members."""
+        """Runs `wiber switch-format`, and retries until it succeeds. The command fails until the leader knows the
+        versions of all members.
+        """
         command = [BINARIES / "wiber", "switch-format", "--config", self.config]
         wait_for("the switch", lambda: subprocess.run(list(map(str, command)), check=False).returncode == 0)
 

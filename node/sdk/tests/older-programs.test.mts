@@ -1,4 +1,7 @@
-/** Programs for version 0.2.0 work as they did, or are warned. `test_older_programs.py` has the same for Python. */
+/**
+ * Tests that programs written for version 0.2.0 either still work or get a warning. `test_older_programs.py` tests
+ * the same for Python.
+ */
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";

@@ -1,4 +1,4 @@
-"""The worker of `test_orders.py`. What it prints stands for the ledger of a bank."""
+"""The worker for `test_orders.py`. Its output simulates a bank's ledger."""
 
 import os
 import random

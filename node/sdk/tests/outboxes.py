@@ -1,4 +1,4 @@
-"""What the tests and the trials of the outbox share."""
+"""Shared helpers for the outbox tests and trials."""
 
 import sys
 from collections.abc import Iterator
@@ -51,7 +51,9 @@ class Shop:
 
     @contextmanager
     def failing_deletes(self) -> Iterator[None]:
-        """Stops each relay between its commit in the cluster and that in the database."""
+        """Makes deletes from the outbox table fail. A relay then commits its jobs to the cluster, but cannot commit
+        the deletion of their rows.
+        """
         self.sql("create function fail() returns trigger language plpgsql as $$ begin raise 'no delete'; end $$")
         self.sql("create trigger fail before delete on wiber_outbox for each row execute function fail()")
         yield

@@ -1,4 +1,7 @@
-/** What `test_pairings.py` runs with each TypeScript library. It uses only what the first release has. */
+/**
+ * The program that `test_pairings.py` runs with each version of the TypeScript library. It uses only the API of the
+ * first release.
+ */
 
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

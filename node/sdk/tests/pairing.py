@@ -1,4 +1,6 @@
-"""What `test_pairings.py` runs with each Python library. It uses only what the first release has."""
+"""The program that `test_pairings.py` runs with each version of the Python library. It uses only the API of the
+first release.
+"""
 
 import asyncio
 import contextlib

@@ -1,4 +1,5 @@
-//! What `test_pairings.py` runs with each Rust library. It uses only what the release 6999ccec has.
+//! The program that `test_pairings.py` runs with each version of the Rust library. It uses only the API of release
+//! 6999ccec.
 
 use std::{error::Error, path::Path, time::Duration};
 
@@ -74,7 +75,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let SubscriptionEvent::Record(id) = ids.next().await else {
             continue;
         };
-        // Skip the jobs that will die. In the released library, a wait by id alone never ends for a dead job.
+        // Skip the jobs that will end up dead. In the released library, waiting for a dead job by its id alone would
+        // hang forever.
         if id.text.rsplit('.').next().unwrap_or_default().parse::<u64>()? % 4 != 3 {
             for name in &queues {
                 tokio::spawn(check(

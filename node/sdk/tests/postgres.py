@@ -65,7 +65,7 @@ class Postgres:
         return f"{self.url()}&options=-csearch_path%3D{name}"
 
     def make_standby(self) -> None:
-        """Makes a standby that gets no later commit."""
+        """Creates a standby from a base backup. The standby receives none of the primary's later commits."""
         options = "--checkpoint=fast", "--no-sync", "--no-manifest", "--write-recovery-conf"
         assert self._spawn("pg_basebackup", "-d", self.url(), "-D", "standby", *options).wait() == 0
 
@@ -81,7 +81,8 @@ class Postgres:
 def running_postgres(*settings: str) -> Iterator[Postgres]:
     if not _INITDB:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("it needs PostgreSQL")
-    # The path of a socket is short, and pytest's folders are closed to other users.
+    # Use a folder in `/tmp` instead of pytest's folder. A Unix socket path must be short, and other users cannot access
+    # pytest's folders.
     with tempfile.TemporaryDirectory(prefix="wiber-pg-", dir="/tmp") as folder:
         postgres = Postgres(Path(folder), settings)
         try:

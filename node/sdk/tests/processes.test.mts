@@ -18,8 +18,8 @@ describe("a worker's process", { skip: isOlder }, () => {
   });
   after(() => cluster.stop());
 
-  // This test does not signal the tsx launcher itself, because the launcher kills a child that takes 30 ms to confirm a
-  // signal. Only `./dev frameworks` tests that case.
+  // This test does not send the signal to the tsx launcher itself. The launcher kills its child if the child takes 30
+  // ms to confirm a signal. That case is tested only by `./dev frameworks`.
   test("lets its job end under tsx", async (t) => {
     assert.equal(await stopInJob(new Program(t, ["node_modules/.bin/tsx", "tests/apps/worker.mts"])), 0);
   });

@@ -1,6 +1,6 @@
 /**
- * Like `relay.py`. If it gets a command instead of the seconds, it performs the operation that `test_outbox.py`
- * otherwise performs in Python.
+ * The TypeScript version of `relay.py`. If the second argument is a command instead of a number of seconds, runs
+ * that command. Each command is an operation that `test_outbox.py` also performs in Python.
  */
 
 import assert from "node:assert/strict";
@@ -41,7 +41,10 @@ async function write(queue: Queue): Promise<void> {
   console.log("result", await result);
 }
 
-/** Prints the problem of a relay with each wrong adapter, and the number of spans that their queries have made. */
+/**
+ * Runs a relay with each of several faulty adapters, so that each relay logs its problem. Then prints how many
+ * spans the relays' queries recorded.
+ */
 async function adaptWrongly(): Promise<void> {
   const provider = new (await import("@opentelemetry/sdk-trace-node")).NodeTracerProvider();
   provider.register();

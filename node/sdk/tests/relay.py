@@ -1,4 +1,6 @@
-"""Relays the outbox of a PostgreSQL until it is killed, and prints its log: `relay.py URL KEEP_SECONDS`."""
+"""Runs an outbox relay for a PostgreSQL database until the process is killed, and prints the relay's log. Usage:
+`relay.py URL KEEP_SECONDS`.
+"""
 
 import logging
 import sys

@@ -1,4 +1,7 @@
-/** The TypeScript half of `test_steps_across.py`. It runs the parent, or else sends its signals and runs its children. */
+/**
+ * The TypeScript half of `test_steps_across.py`. With the argument `parent`, runs the parent job. Otherwise sends
+ * the parent's signals and runs its child jobs.
+ */
 
 import assert from "node:assert/strict";
 import { type Job, Queue, Worker } from "wiber";

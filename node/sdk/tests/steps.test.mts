@@ -1,4 +1,4 @@
-/** Steps, progress, waits and joins, and what a handler can do wrong with them. */
+/** Tests steps, progress, waits and joins, including their misuse by a handler. */
 
 import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
@@ -42,7 +42,7 @@ const logOf = ({ queue }: JobHandle) => lines.filter((text) => text.includes(que
 const sleepsIn = (job: JobHandle, name: string) => until(async () => (await job.get())?.sleepsIn?.name === name);
 const textsOf = async (queue: Queue) => (await queue.search()).map(({ text }) => text).sort();
 
-/** Starts a worker until the end of the test, and enqueues its one job. */
+/** Starts a worker that runs until the test ends, and enqueues one job for it. */
 function start(t: TestContext, handler: Handler, options?: WorkerOptions, queue = newQueue()): Promise<JobHandle> {
   const worker = new Worker(queue, handler, options);
   t.after(() => worker.stop({ graceMs: 0 }));
@@ -54,8 +54,8 @@ async function run(...all: Parameters<typeof start>): Promise<unknown> {
 }
 
 /**
- * Returns a queue behind a proxy. Instead of forwarding the first `answer`, the proxy runs `meanwhile` and closes
- * the connection.
+ * Returns a queue that connects through a proxy. The proxy drops the first line from the node that starts with
+ * `answer`. It then runs `meanwhile` and closes the connection.
  */
 async function losing(t: TestContext, answer: string, meanwhile = async () => {}): Promise<Queue> {
   let isLost = false;
@@ -185,7 +185,7 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(async () => (await first.state()) === "running");
       if (cause === "cancel") await first.cancel();
       const second = await queue.enqueue(null, options);
-      // Let more time pass than a handler gets to stop, by awaiting a job with a longer delay.
+      // Await a job with a 6 s delay. That is longer than the worker waits for a handler to stop.
       await (await queue.enqueue(null, { delayMs: 6_000 })).result(PATIENCE_MS);
       isReleased = true;
       assert.equal(await second.result(PATIENCE_MS), true);
@@ -293,7 +293,8 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(() => isCleaning);
       const second = await queue.enqueue(0, { unique: "u", onDuplicate: "replace" });
       await (event === "cancel" ? first.cancel() : first.signal("go", 1));
-      // Wait for a delayed job, so that any successor that the cancellation has released runs first.
+      // Await a delayed job. If the cancellation has wrongly released `second`, then `second` runs during this delay,
+      // before the cleanup ends.
       await (await queue.enqueue(0, { delayMs: 200 })).result(PATIENCE_MS);
       isClean = true;
       assert.equal(await second.result(PATIENCE_MS), true);

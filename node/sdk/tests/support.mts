@@ -16,7 +16,7 @@ export async function until(holds: () => unknown, explain = () => `${holds}`): P
   for (const endMs = Date.now() + 120_000; !(await holds()); await sleep(30)) assert(Date.now() < endMs, explain());
 }
 
-/** Returns the list to which the library logs from now on, each line with its level. */
+/** Redirects the library's log to an array, and returns the array. Each line starts with its log level. */
 export function logged(): string[] {
   const lines: string[] = [];
   const writer = (level: string) => (text: string) => lines.push(`${level} ${text}`);
@@ -24,7 +24,10 @@ export function logged(): string[] {
   return lines;
 }
 
-/** A program in a process group of its own, which ends with the test. `QUEUE` names a new queue for it. */
+/**
+ * Runs a program in its own process group, until the test ends. The program's `QUEUE` variable is set to the name
+ * of a new queue.
+ */
 export class Program {
   readonly queue = new Queue(randomUUID());
   readonly pid: number;
@@ -64,7 +67,10 @@ export class Program {
   }
 }
 
-/** Sends SIGTERM while `apps/worker.mts` runs a job, and checks that the job is done. Returns how the program has ended. */
+/**
+ * Sends SIGTERM while `apps/worker.mts` is running a job, and checks that the job still completes. Returns the
+ * program's exit code or signal.
+ */
 export async function stopInJob(program: Program, target = (workerPid: number) => workerPid) {
   const job = await program.queue.enqueue(null, { name: "slow" });
   process.kill(target(Number(await program.says(/began in (\d+)\n/))), "SIGTERM");

@@ -1,7 +1,7 @@
-"""Lists what programs can rely on in the Rust library, one fact per line.
+"""Lists the public API of the Rust library, one fact per line.
 
-It reads the sources and compiles nothing. So it knows only the names of the types that macros define, and no
-auto traits.
+This script parses the sources without compiling them. So it does not see auto traits, and for a type that a
+macro defines it sees only the name.
 """
 
 import re
@@ -20,7 +20,9 @@ Name = tuple[str, ...]
 
 
 def _tokens(node: Node) -> Iterator[str]:
-    """Leaves out what a caller does not see: comments, the names of parameters, and the modules of types."""
+    """Yields the tokens of `node`, except those that do not affect callers: comments, parameter names, and the
+    module paths of types.
+    """
     if node.type in ("parameter", "scoped_type_identifier", "self_parameter") and node.children[0].type != "&":
         yield from _tokens(node.children[-1])
     elif not node.type.endswith(("comment", "attribute_item")) and node.type not in (",", ";"):

@@ -1,4 +1,4 @@
-"""Lists what programs can rely on in the compiled TypeScript library, one fact per line."""
+"""Lists the public API of the compiled TypeScript library, one fact per line."""
 
 import json
 import re
@@ -16,8 +16,8 @@ def _text(node: Node | None) -> str:
 
 
 def _forms(node: Node) -> list[str]:
-    """Returns the declaration with and without its optional parameters and keys, so that adding further optional
-    ones is no break.
+    """Returns the forms of a declaration with and without its optional parameters and keys. If a new version adds
+    another optional parameter or key, all the old forms still appear, so the change is not reported as breaking.
     """
     if node.type.endswith("_parameter") and node.child_by_field_name("pattern"):
         # The name of a parameter does not matter to a caller.
@@ -33,7 +33,9 @@ def _forms(node: Node) -> list[str]:
 
 
 def _lookup(file: Path, wanted: str | None) -> Iterator[tuple[str, Path, Node]]:
-    """Yields the name, file and declaration of `wanted`, or with `None` of all that the file exports."""
+    """Yields the name, file and declaration of `wanted`. If `wanted` is `None`, yields them for every export of the
+    file.
+    """
     for statement in _PARSER.parse(file.read_bytes()).root_node.named_children:
         if wanted is None and statement.type != "export_statement":
             continue

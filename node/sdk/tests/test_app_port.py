@@ -1,4 +1,4 @@
-"""Centrifugo's Python SDK, unchanged, on the port for applications' users: over TLS, in JSON and in Protobuf."""
+"""Tests the gateway's `--app-port` with Centrifugo's unmodified Python SDK, over TLS, in JSON and in Protobuf."""
 
 import asyncio
 import json

@@ -1,4 +1,6 @@
-"""Tests that a task's job gets the same arguments as a direct call, or else that the library says why not."""
+"""Tests that a task receives the same arguments from a job as from a direct call. Where that is impossible, the
+library must report the reason.
+"""
 
 import asyncio
 import collections
@@ -134,7 +136,7 @@ DOUBTFUL: dict[Any, list[Any]] = {
 
 
 def shown(value: Any) -> Any:
-    """Returns what a function can observe of a value."""
+    """Returns a comparable form of everything that a function could observe about `value`, including its type."""
     if isinstance(value, pydantic.BaseModel) or is_dataclass(value):
         return type(value), shown(sorted(vars(value).items())), getattr(value, "model_fields_set", None)
     if isinstance(value, list | tuple | dict):
@@ -172,8 +174,8 @@ def some_type(pick: random.Random, leaves: dict[Any, list[Any]], depth: int = 3)
 
 
 def some_call(pick: random.Random, leaves: dict[Any, list[Any]]) -> tuple[Any, list[Any], dict[str, Any]]:
-    """Returns a function that returns the arguments that it or its decorator received, and arguments to call it
-    with.
+    """Returns a random function, and arguments for calling it. The function returns the arguments that it, or its
+    decorator, received.
     """
     kinds: list[Any] = pick.choices(
         [Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD, Kind.KEYWORD_ONLY], [1, 4, 1], k=3
@@ -295,8 +297,9 @@ def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplo
     message = task.options(id="a", headers=given).message(value)
     assert repr(run(task, message)) == repr(value)
     assert task.message(value).headers["job-call"][:16] not in str(message.headers)
-    # A worker of a released version passes all headers to its tracer, which may drop a long `traceparent`. That is
-    # tolerated (`may_drop`), but not after `without_own` has cleaned the headers.
+    # In a released version, the worker passes all headers to its tracer, and the tracer can drop a `traceparent` that
+    # is too long. The test tolerates that loss (`may_drop`) for the raw headers, but not for headers that `without_own`
+    # has cleaned.
     for headers, may_drop in (message.headers, count > 1), (wiber.tracing.without_own(message.headers), False):
         propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
         assert forwarded == given or (may_drop and not forwarded)

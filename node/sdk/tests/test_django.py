@@ -1,4 +1,6 @@
-"""Runs `wiber.django`, and the guides to it and to the outbox. Django has a Python of its own, which `./dev` installs."""
+"""Tests `wiber.django`, and runs the examples in the Django guide and the outbox guide. Django runs in a separate
+Python environment, which `./dev` installs.
+"""
 
 import os
 import re
@@ -19,7 +21,9 @@ with_django = pytest.mark.skipif(not (PYTHON or os.environ.get("CI")), reason="i
 
 @pytest.fixture(autouse=True)
 def _installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Programs get a node, and the library from its wheel. `./dev frameworks` builds no wheel."""
+    """Starts a node, and unpacks the library's wheel for the test's programs. Under `./dev frameworks`, which
+    builds no wheel, links to the source folder instead.
+    """
     if os.environ.get("WIBER_FRAMEWORKS"):
         (tmp_path / "packages").symlink_to(SDK / "python")
     else:

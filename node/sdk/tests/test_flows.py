@@ -217,7 +217,7 @@ def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch
         if cause == "cancel":
             first.cancel()
         second = queue.enqueue(0, unique="u", on_duplicate="replace")
-        # Let the first job's deadline pass, by awaiting a job with a longer delay.
+        # Await a job with a 4 s delay, so that the first job's deadline passes.
         queue.enqueue(0, delay=4).result(PATIENCE)
         release.set()
         assert second.result(PATIENCE) is True
@@ -254,7 +254,8 @@ def test_a_sleeper_keeps_its_unique_name_until_its_handler_has_ended(queue: wibe
             first.cancel()
         else:
             first.signal("go", 2)
-        # Wait for a delayed job, so that any successor that the cancellation has released runs first.
+        # Await a delayed job. If the cancellation has wrongly released `second`, then `second` runs during this delay,
+        # before the cleanup ends.
         queue.enqueue(delay=0.2).result(PATIENCE)
         cleaned.set()
         assert second.result(PATIENCE) is True

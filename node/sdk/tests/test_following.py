@@ -29,7 +29,7 @@ def hash_in(said: str) -> str:
 
 
 def secure(fleet: Fleet) -> dict[str, object]:
-    """Turns TLS on in the nodes' file, and returns the entry of the user."""
+    """Enables TLS in `nodes.yaml`, and returns the configuration entry of the user `app`."""
     fleet.wiber("certs")
     user: dict[str, object] = {"name": "app", "password_hash": hash_in(fleet.wiber("certs --user app"))}
     user |= {right: [">"] for right in ("publish", "subscribe", "manage")}
@@ -39,7 +39,9 @@ def secure(fleet: Fleet) -> dict[str, object]:
 
 
 def admit_new_cluster(fleet: Fleet) -> None:
-    """Takes the manual steps that the writer and the relay ask for before they accept a new cluster."""
+    """Performs the manual steps that the writer and the relay require before they accept a new cluster: moves the
+    writer's folder aside, and resumes the outbox.
+    """
     wait_for("the advice", lambda: "another place" in "".join(fleet.programs["writer"].said("wiber:")))
     (fleet.folder / "place").rename(fleet.folder / os.urandom(4).hex())
     with fleet.database() as database, database:

@@ -1,6 +1,4 @@
-"""The Python library in the servers and tools that people use. `./dev frameworks` also runs the more expensive
-tests.
-"""
+"""Tests the Python library inside popular servers and tools. `./dev frameworks` also runs the more expensive tests."""
 
 import json
 import os

@@ -1,8 +1,10 @@
-"""Runs the examples of the manual as a new user would: from the packages, in an empty folder, on the default ports.
+"""Runs the manual's examples as a new user would: with the built packages, in an empty folder, on the default
+ports.
 
-A block whose first line names a file is written to that file. The other blocks of a language form one program. A
-`console` block has commands, each followed by lines that its output must contain; `…` stands for any text. A block whose
-first line ends in "with Celery" or "with BullMQ" shows that product, and is left out.
+If the first line of a code block names a file, the block is written to that file. The remaining blocks of each
+language are joined into one program. In a `console` block, each command is followed by lines that its output
+must contain; `…` matches any text. A block is skipped if its first line ends in "with Celery" or "with BullMQ",
+because it shows code for that product.
 """
 
 import os
@@ -58,7 +60,8 @@ def run(command: str, expected: list[str]) -> None:
     finally:
         print(out.read_text())
     if "venv" in command:
-        # The manual has the user install these from the registry.
+        # Make the tests' own packages importable in the new virtual environment. The manual tells the user to install
+        # these packages from the registry.
         [packages] = Path().glob(".venv/lib/*/site-packages")
         (packages / "tools.pth").write_text(sysconfig.get_path("purelib"))
 
@@ -70,7 +73,7 @@ def blocks_of(page: str) -> list[tuple[str, str]]:
     if path == "docs/tutorial.md":
         text = text.split("## The same in TypeScript\n")[only == "ts"]
     if path == "docs/work.md":
-        # Leave out the section on other workers, which the tests of the gateway and of the command cover.
+        # Skip the section "Other workers". The tests of the gateway and of the command already cover it.
         text = text[: text.index("## Other workers\n")] + (SDK / "tests/work-checks.md").read_text()
     return [
         (language, code)
@@ -84,8 +87,8 @@ def follow(page: str) -> None:
         run(command, ["Wiber: http"] if command.endswith("wiber up &") else [])
     run_blocks(page)
     if page.startswith("docs/work.md"):
-        # Run the page on steps in the same test, because sharing the installation and the cluster saves most of its
-        # time.
+        # Run `steps.md` in the same test as `work.md`. Reusing the installation and the cluster saves most of the time
+        # that a separate test would need.
         run_blocks(page.replace("work.md", "steps.md"))
 
 

@@ -1,4 +1,6 @@
-"""Programs for version 0.2.0 work as they did, or are warned. `older-programs.test.mts` has the same for TypeScript."""
+"""Tests that programs written for version 0.2.0 either still work or get a warning. `older-programs.test.mts` tests
+the same for TypeScript.
+"""
 
 import dataclasses
 import sys

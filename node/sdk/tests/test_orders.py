@@ -1,4 +1,5 @@
-"""Orders with three steps, 20 children and a signal each, while workers and leaders are killed.
+"""Processes orders while workers and leaders are being killed. Each order has three steps, 20 child jobs and a
+signal.
 
 `./dev trials` sets `WIBER_ORDERS` to 1,000.
 """

@@ -163,7 +163,8 @@ def test_the_position_guards_where_ids_do_not(log_format: int, shop: Shop, langu
         relay = shop.relay(language)
         wait_for("the batch", shop.stored)
         relay.await_line("the outbox is not relayed: no delete")
-        # Change the ids, so that the cluster sees the rows as it would after their ids have left its dedup window.
+        # Change the job ids, so that the cluster cannot recognise the rows as duplicates. This simulates ids that have
+        # expired from the deduplication window.
         shop.sql("update wiber_outbox set job_id = job_id || 'x'")
     assert shop.drained() == [1, 2]
     with psycopg.connect(shop.url) as late:
@@ -252,7 +253,8 @@ def test_a_promoted_standby_neither_doubles_nor_loses_a_job(node: Nodes, start: 
         for language, shop in shops.items():
             assert shop.status().waiting == 3
             shop.enqueue("new")
-            # The database has reused the `seq` of a lost row that the relay's position still lists.
+            # The failover lost some rows, and the new row has reused the `seq` of one of them. The relay's position
+            # still lists that `seq`.
             assert shop.sql("select max(seq) <= 53 from wiber_outbox") == [(True,)]
             shop.relay(language)
             assert shop.drained() == ["comes back", *["lost commit"] * 50, "new"]

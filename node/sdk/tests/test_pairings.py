@@ -1,8 +1,9 @@
-"""Pairs the producers, workers and waiters of a release's libraries with today's. `./dev upgrade` runs it.
+"""Tests the producers, workers and waiters of released libraries together with those of the current libraries.
+`./dev upgrade` runs this file.
 
-Each library works on a queue with its name. It enqueues numbered jobs to all queues, awaits them, and announces their
-ids in the topic `ids`. It also awaits each announced id in each queue. Job N is enqueued when the file `round-N` exists,
-and runs for as long as `hold-N` does.
+Each library runs a worker on a queue named after that library. Each library also enqueues numbered jobs to all
+queues, awaits them, and publishes their ids to the topic `ids`. Finally, it awaits every published id in every
+queue. Job N is enqueued once the file `round-N` exists, and keeps running while the file `hold-N` exists.
 """
 
 import functools
@@ -85,7 +86,7 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
         for at in range(3):
             play(functools.partial(nodes.kill, at))
             nodes.start(at)
-        # Hold the first job of the next rounds, so that it is still running during the switch of the log format.
+        # Block job 16, the first job of the next rounds, so that it is still running when the log format switches.
         (nodes.folder / "hold-16").touch()
         play()
         assert nodes.ask("FORMAT") == released_format

@@ -1,4 +1,4 @@
-"""The parts of the Python library that the scenarios leave out."""
+"""Tests the parts of the Python library that `test_scenarios.py` does not cover."""
 
 import asyncio
 import contextlib
@@ -328,7 +328,7 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
             assert start(*driver, "work", "1", **{**right, name: value}).await_end() == 1
         worker = start(*driver, "work", "1", **right)
         if log_format == 4:
-            # This worker may not store results.
+            # This worker lacks the permission to store results.
             with pytest.raises(wiber.ResultMissing, match="is done"):
                 queue.enqueue("sleep 0").result(60)
         else:

@@ -1,9 +1,13 @@
-"""One list of scenarios for the libraries of Rust, Python and TypeScript, against real nodes.
+"""Runs the same scenarios against real nodes with the Rust, Python and TypeScript libraries.
 
-Each library has a driver. `work N` runs N jobs of the queue `jobs` at once, and publishes each id to `effects` in the
-job's finish. `produce FILE` enqueues numbered jobs until the file exists, and then awaits their results.
-`follow TOPIC` prints records. `steer FILE` enqueues a job, waits for the file, and then pauses and resumes the queue.
-`wait ID` awaits a job that need not be stored yet. `replace NAME` keeps, replaces and cancels jobs of a unique name.
+Each library has a driver program with these commands:
+
+- `work N` runs up to N jobs of the queue `jobs` at once. Each job's finish publishes the job's id to `effects`.
+- `produce FILE` enqueues numbered jobs until the file exists, and then awaits their results.
+- `follow TOPIC` prints the topic's records.
+- `steer FILE` enqueues a job, waits for the file, and then pauses and resumes the queue.
+- `wait ID` awaits a job, even if the job is not stored yet.
+- `replace NAME` keeps, replaces and cancels jobs that share a unique name.
 """
 
 import os
@@ -89,7 +93,7 @@ def test_each_job_has_one_result_in_the_order_of_its_key(
     await_counts(nodes, waiting=0, running=0, retrying=0, dead=0)
     effects = [int(record["text"]) for record in nodes.records("effects")]
     assert producer.said("result") == [f"did {number}" for number in range(count)]
-    # Allow one more job, because the producer may not have received the answer for its last job.
+    # Allow one extra job. The producer's last job can have been stored without the producer receiving the answer.
     assert sorted(effects) in (list(range(count)), list(range(count + 1)))
     for key in range(4):
         of_key = [number for number in effects if number % 4 == key]

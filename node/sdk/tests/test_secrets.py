@@ -1,4 +1,6 @@
-"""Where the libraries of Python and TypeScript send a password, and that they show it nowhere."""
+"""Tests which servers receive a password from the Python and TypeScript libraries, and that the libraries never
+print the password.
+"""
 
 import socket
 import subprocess
@@ -63,7 +65,9 @@ def outputs(address: str, timeout: float, user: str = "shop") -> list[str]:
 
 
 def echo(host: str, seen: list[bytes], members: str = "") -> int:
-    """Starts a server that repeats each line, and returns its port. With `members`, it answers as their node."""
+    """Starts an echo server, and returns its port. If `members` is given, the server answers `NODES` like a node of
+    a cluster with those members.
+    """
     listener = socket.create_server((host, 0))
 
     def answer(connection: socket.socket) -> None:

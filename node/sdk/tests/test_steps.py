@@ -336,7 +336,9 @@ def test_a_run_whose_job_comes_back_sees_the_steps_of_others(queue: wiber.Queue,
 
 
 def fill(job: wiber.Job, queue: wiber.Queue, sizes: list[int]) -> int:
-    """Adds jobs of each size until the call raises."""
+    """For each size in turn, enqueues jobs of that size until `job.enqueue` raises `TooLarge`. Returns the number
+    of jobs enqueued.
+    """
     count = 0
     for size in sizes:
         with contextlib.suppress(wiber.TooLarge):

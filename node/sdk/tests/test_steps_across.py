@@ -1,4 +1,6 @@
-"""One language begins a job, sends its signals and runs its children. The other language reads all that, and ends the job."""
+"""Tests steps across languages. One language starts a job, sends its signals and runs its child jobs. The other
+language reads the stored values, and finishes the job.
+"""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Waits and joins that run beside other calls of the same handler."""
+"""Tests waits and joins that run concurrently with other calls in the same handler."""
 
 import asyncio
 import time

@@ -1,4 +1,6 @@
-"""Compares the public surfaces of the three libraries with those of the last release, from the clone's history."""
+"""Compares the public APIs of the three libraries with the last release. The release's sources come from the git
+history.
+"""
 
 import re
 import shutil
@@ -16,10 +18,11 @@ from nodes import ROOT, SDK
 RELEASE = re.findall(r'^releases=".*?(\w+)"', (ROOT / "config/dev/trials.sh").read_text(), re.MULTILINE)[0]
 #: The differences that a release may have, as the starts of their lines.
 ALLOWED = (
-    # These modules have the nodes' log entries and frames, which docs/upgrade.md declares unstable.
+    # These modules define the nodes' log entries and frames, which are unstable according to docs/upgrade.md.
     *(f"wiber_client::protocol::{module}::" for module in ("job_op", "record", "rpc", "upkeep", "work_op")),
-    # This type mirrors `/status`, which has gained keys in each release. It is in the unstable module, too, and no
-    # function of the library takes or returns it. Its released fields are still checked.
+    # Allow new fields in this type. It mirrors `/status`, which has gained keys in each release. It is also in the
+    # unstable module, and no library function accepts or returns it. The fields that were already released are still
+    # checked.
     "wiber_client::protocol::status::NodeStatus is exhaustive",
     # Not a real break: the base is the same class, but is imported at run time from Django or from the backport.
     "wiber.django.backend.Backend: Base class",
@@ -28,7 +31,9 @@ _PYTHON_ENTRIES = "", "outbox", "django", "testing", "fixtures"
 
 
 def python_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
-    """A public object must also stay in the module that defines it, because programs and pickles name that module."""
+    """Yields the breaking changes in the Python library. Moving a public object to another module counts as
+    breaking, because programs and pickles refer to the defining module.
+    """
     old, new = (griffe.load("wiber", search_paths=[root / "node/sdk/python"]) for root in (old_root, new_root))
     entries = [old[name] if name else old for name in _PYTHON_ENTRIES if not name or name in old.members]
     public: list[Any] = [of for entry in entries for of in entry.members.values() if of.is_public and not of.is_module]

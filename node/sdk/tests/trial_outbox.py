@@ -36,7 +36,9 @@ def shop(postgres: Postgres, nodes: Nodes, start: Start) -> Shop:
 
 
 def write_orders(shop: Shop, stopping: threading.Event) -> Counter[str]:
-    """Each transaction counts up a locked row, and enqueues the new count. So the database knows which jobs must exist."""
+    """Runs transactions until `stopping` is set. Each transaction increments a counter in a locked row, and
+    enqueues a job with the new count. The final counters therefore show which jobs must exist.
+    """
     ends = Counter[str]()
     while not stopping.wait(0.1):
         try:

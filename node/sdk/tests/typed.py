@@ -1,4 +1,6 @@
-"""What type checkers must know about tasks. `mypy --strict` fails for an ignored line that it would accept."""
+"""Checks the type annotations of tasks. Each line marked `type: ignore` must be a type error, because `mypy
+--strict` reports unused ignores.
+"""
 
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,4 +1,7 @@
-/** What `tsc --strict` must know and reject. It is only compiled. */
+/**
+ * Checks the types that `tsc --strict` must infer, and the code that it must reject. This file is compiled but
+ * never run.
+ */
 
 import { type Job, type JobHandle, type Json, Queue, type Task, Worker, type WorkerOptions } from "wiber";
 import { z } from "zod";
@@ -28,7 +31,7 @@ send.enqueue();
 send.message({ to: "a" }, { delay: 5 });
 // @ts-expect-error: a string would arrive
 queue.task("date", (data: { list: { at?: Date }[] }) => data);
-// @ts-expect-error: an empty object would arrive
+// @ts-expect-error: JSON turns a `Set` into an empty object
 queue.task("map", (data: { seen: Set<string> }) => data);
 
 const remind = queue.task("remind", (data) => typeOf(data).is<{ at: Date; count: number }>(true), {
@@ -72,7 +75,7 @@ queue.task("steps", async (_, job) => {
   typeOf(await job.wait("f", { schema: z.coerce.date() })).is<Date | null>(true);
   const mixed = await job.join("g", [send.message({ to: "a" }), tick.message()]);
   typeOf(await mixed.results()).is<({ to: string; at: string[] } | number | null)[]>(true);
-  // @ts-expect-error: the call would run in each run
+  // @ts-expect-error: a step needs a function; this direct call would be repeated in every run of the handler
   job.step("h", send({ to: "a" }));
   // @ts-expect-error: this job is enqueued already
   job.join("i", [tick.enqueue()]);

@@ -1,4 +1,4 @@
-"""What the backend of an application needs for its users: their tokens, and the names of their conversations."""
+"""Helpers for an application's backend: signs user tokens, and builds the topic names of conversations."""
 
 import base64
 import hmac
@@ -21,9 +21,10 @@ _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
 def user_token(
     user: str, secret: str | bytes, *, ttl: Seconds = 3600, claims: Mapping[str, object] | None = None
 ) -> str:
-    """Signs the token with which `user` connects to a gateway's `--app-port`.
+    """Signs and returns a token that lets `user` connect to a gateway's `--app-port`.
 
-    `secret` is one line of the gateway's `--app-secret-file`. `claims` are further claims, such as `caps` or `info`.
+    `secret` is one line of the gateway's `--app-secret-file`. `claims` adds further claims to the token, such as
+    `caps` or `info`.
     """
     _check_name(user)
     key = (secret.encode() if isinstance(secret, str) else secret).strip()

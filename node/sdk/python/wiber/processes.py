@@ -52,8 +52,8 @@ async def receive(reader: asyncio.StreamReader) -> Any:
 
 
 def names_of(workers: Sequence[Worker]) -> list[tuple[str, int]]:
-    """Returns a name for each worker that is the same in parent and child, even if they import their modules in a
-    different order.
+    """Names each worker by its queue and its position among that queue's workers, such as `("mail", 0)`. The parent
+    and the child then agree on the names, even if they import their modules in a different order.
     """
     queues = [worker.queue.name for worker in workers]
     return [(queue, queues[:at].count(queue)) for at, queue in enumerate(queues)]
@@ -94,7 +94,9 @@ class _Child:
             self.writer.write(frame(message))
 
     async def answer(self) -> Any:
-        """Serves the requests of the job's steps, and returns the message that ends its attempt."""
+        """Serves the child's step requests and stores any stack that it reports. Returns the first other message,
+        which reports the end of the attempt, or `None` if the child has closed its socket.
+        """
         while (message := await receive(self.reader)) and message[0] in ("step", "stack"):
             if message[0] == "step":
                 threads.spawn(self._serve(self.work[0] if self.work else None, *message[1:]))
@@ -117,15 +119,15 @@ class _Child:
     def kill(self) -> None:
         # Close the socket first, so that an answer that is still in transit does not make the child look idle.
         self.writer.close()
-        # The group may be gone already, which macOS reports as a lack of permission.
+        # The process group no longer exists if all its processes have exited. macOS then raises `PermissionError`.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
 
     async def kill_job(self) -> None:
-        """Kills the child that runs a job.
+        """Kills this child while it is running a job.
 
-        If the job has timed out and the child has not sent its stack, the child's interpreter is blocked. The
-        child then first gets a signal that makes it write a stack dump and exit.
+        After a timeout, the child normally sends its stack. If no stack has arrived, the child's interpreter is
+        blocked. In that case, first sends `SIGVTALRM`, which makes the child dump its stack and exit.
         """
         if self.work and isinstance(self.work[0].stopped, TimedOut) and not self.work[0]._stack:
             self.process.send_signal(signal.SIGVTALRM)
@@ -149,7 +151,7 @@ class _Child:
 
 
 class Pool:
-    """The children that all workers of a program share. Use it in `with`."""
+    """The pool of child processes, shared by all workers of a program. Use it as a context manager."""
 
     def __init__(
         self, workers: Sequence[Worker], load: Load, size: int, max_jobs: int | None, max_bytes: int | None
@@ -184,7 +186,9 @@ class Pool:
     async def call(
         self, worker: Worker, job: Job, stopping: asyncio.Event, may_start: Callable[[], Awaitable[bool]]
     ) -> Running | None:
-        """Starts the job in the next idle child, if `may_start` still allows it by then."""
+        """Waits for an idle child and starts the job there. Returns `None`, without starting the job, if
+        `may_start` returns false before or after the wait.
+        """
         self._waiting += 1
         try:
             async with self._turn:
@@ -242,7 +246,9 @@ class Pool:
         return None if is_ready or self._closing.is_set() else cause
 
     async def _serve(self, child: _Child) -> None:
-        """Offers a child to jobs, until it has ended or must be replaced."""
+        """Adds the child to the idle list and waits for the outcome of its next job. Repeats until the child exits
+        or must be replaced.
+        """
         count = 0
         while not child.writer.is_closing():
             self._idle.append(child)

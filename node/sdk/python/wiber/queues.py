@@ -39,28 +39,29 @@ def _swallowed() -> WiberError:
 
 
 class Queue(Steering):
-    """A job queue. Its first use creates it. Settings that are not given stay as they are.
+    """A job queue, created on first use. Settings that you omit keep their current values.
 
-    The first enqueue or worker of a program applies the settings whose values have changed in the code, so an
-    operator's change survives a restart. Reading changes nothing. Times are seconds, and `"none"` removes a limit.
+    A program's first enqueue or first worker applies only the settings that have changed in the code, so an
+    operator's change survives a restart. Reads change no settings. Times are in seconds, and `"none"` removes a
+    limit.
 
     Args:
-        client: The cluster. Default: the one that `WIBER_ADDR` names.
-        order: With "key", the jobs of a key run one at a time, in their order. Default: "none".
-        max_deliveries: The attempts before a job is dead. Default: 10.
-        backoff: The delays after the first and further failures; the last one repeats. Default: 1 s, 5 s, 30 s,
-            2 min, 10 min, 30 min, 1 h.
-        jitter: Each of these delays is longer by up to this share of it. Default: 0.25.
-        ack_timeout: A job goes back if its worker has not extended it for so long. Workers do that by themselves, so
-            it does not limit a handler. Default: 30.
-        on_exhausted: With "hold", a dead job blocks its key. It needs `order="key"`. Default: "dead_letter".
-        lanes: So many of a key's first parts, up to 4, name its lane. Lanes take turns. Default: 0, for one lane.
-        rate: The most starts in a period, for all workers together, such as `10/s` or `500/15m`. Default: no limit.
-        max_running: The most jobs that run at once, in all workers together. Default: no limit.
+        client: The client for the cluster. Default: a client for the address in `WIBER_ADDR`.
+        order: With "key", jobs with the same key run one at a time, in order. Default: "none".
+        max_deliveries: The number of attempts before a job is dead. Default: 10.
+        backoff: The retry delays after the first failure, the second, and so on. The last delay repeats.
+            Default: 1 s, 5 s, 30 s, 2 min, 10 min, 30 min, 1 h.
+        jitter: Lengthens each retry delay by up to this fraction. Default: 0.25.
+        ack_timeout: A job returns to the queue if its worker does not extend it within this time. Workers extend
+            their jobs automatically, so this does not limit a handler's run time. Default: 30.
+        on_exhausted: With "hold", a dead job blocks its key. Requires `order="key"`. Default: "dead_letter".
+        lanes: How many leading parts of a key, up to 4, form the lane name. Lanes take turns. Default: 0 (one lane).
+        rate: The maximum job starts per period across all workers, such as `10/s` or `500/15m`. Default: no limit.
+        max_running: The maximum number of jobs that run at once across all workers. Default: no limit.
         lane_rate: Like `rate`, for each lane. Default: no limit.
         lane_max_running: Like `max_running`, for each lane. Default: no limit.
-        keep_done: The data of an ended job stays so long. Default: an hour.
-        keep_result: The result of a job from this object stays so long; with 0, none is stored. Default: an hour.
+        keep_done: How long a job's data is kept after the job has ended. Default: an hour.
+        keep_result: How long results are kept for jobs that this object enqueues. 0 stores none. Default: an hour.
     """
 
     def __init__(
@@ -158,8 +159,8 @@ class Queue(Steering):
         return None if tx is None or self.client._cluster.capture else tx
 
     def _step(self) -> Step | None:
-        """Returns the step in which this code runs. Returns `None` if that step commits to another cluster or as
-        another user.
+        """Returns the open step that encloses the calling code, or `None` if there is no such step. Also returns
+        `None` if the step's job uses a different cluster or user than this queue's client.
         """
         step = STEP.get(None)
         return step if step and step.is_open and step.job._home in (None, self.client._identity) else None
@@ -167,7 +168,8 @@ class Queue(Steering):
     def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
         messages, handles = list(map(copy.copy, messages)), []
         for message in messages:
-            # Use a random id, because an id from `new_id` expires if later ids are stored long before it.
+            # Use a random id instead of `new_id`. This message is not stored until the step commits, and an id from
+            # `new_id` expires if the cluster has stored newer ids long before then.
             message.id = message.id or os.urandom(12).hex()
             handles.append(handle := self._ahead(message, message.id, span))
             handle._step, handle._is_ahead = step, False
@@ -175,7 +177,9 @@ class Queue(Steering):
         return handles
 
     def _ahead(self, message: Message, id: str, span: Any = None) -> JobHandle:
-        """Returns the handle of a job that is stored later, such as a row in an outbox."""
+        """Returns a handle for a job that the cluster has not stored yet, such as a job that is still a row in an
+        outbox.
+        """
         handle, task = self.job(id), self._tasks.get(message.headers.get(JOB_NAME, ""))
         handle._is_ahead = True
         if span:
@@ -224,10 +228,11 @@ class Queue(Steering):
     _store_now = blocking(_store)
 
     async def aenqueue_many(self, jobs: Iterable[Any], **options: Unpack[JobOptions]) -> list[JobHandle]:
-        """Adds any number of jobs in their order. Each is its data, which gets `options`, or comes from `message`.
+        """Enqueues any number of jobs, in order. Each item of `jobs` is either a job's data, enqueued with
+        `options`, or a message built by `message`.
 
-        A duplicate does not refuse the others. Many jobs take several commits, so an error lists those that were
-        `enqueued` before it.
+        A duplicate job does not stop the other jobs from being stored. A long list needs several commits, so an
+        error has an `enqueued` attribute that lists the jobs already stored.
         """
         tx, messages = self._take_tx(options), self._messages(jobs, options)
         if tx is not None:
@@ -278,8 +283,8 @@ class Queue(Steering):
                         error.index = len(enqueued) + (error.index or 0)
                     error.enqueued = enqueued
                     raise
-            # Send each half separately, because before log format 5, one duplicate makes the cluster refuse its whole
-            # batch.
+            # Send each half separately, to isolate the duplicate. Before log format 5, the cluster refuses a whole
+            # batch if one job in it is a duplicate.
             await add(piece[: len(piece) // 2])
             await add(piece[len(piece) // 2 :])
 
@@ -307,9 +312,10 @@ class Queue(Steering):
     def task(self, /, **options: Unpack[TaskOptions]) -> TaskDecorator: ...
 
     def task(self, function: Callable[..., Any] | None = None, /, **options: Unpack[TaskOptions]) -> Any:
-        """Makes a function a `Task` of this queue. `python -m wiber work MODULE` runs the jobs of all tasks.
+        """Turns a function into a `Task` of this queue. `python -m wiber work MODULE` runs the jobs of all tasks.
 
-        Arguments and the result travel as JSON, and are rebuilt from the annotations. `TaskOptions` has the options.
+        The arguments and the result are sent as JSON, and converted back to their annotated types. See
+        `TaskOptions` for the options.
         """
 
         def decorate(function: Callable[..., Any]) -> Task[..., Any]:
@@ -324,9 +330,10 @@ class Queue(Steering):
     def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Handler], Worker]: ...
 
     def worker(self, handler: Handler | None = None, **options: Any) -> Worker | Callable[[Handler], Worker]:
-        """Makes a function the `Worker` for every job of this queue. `python -m wiber work MODULE` runs it.
+        """Turns a function into a `Worker` that handles every job of this queue. `python -m wiber work MODULE` runs
+        the worker.
 
-        `WorkerOptions` has the options. For several functions on one queue, use `task`.
+        See `WorkerOptions` for the options. To run several functions on one queue, use `task`.
         """
 
         def decorate(handler: Handler) -> Worker:

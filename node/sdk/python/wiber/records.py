@@ -44,7 +44,9 @@ class Progress(TypedDict):
 
 
 class StepSummary(TypedDict):
-    """A step, a wait or a join. An `early` one is a signal that has come before its wait."""
+    """A summary of a step, a wait or a join. An `early` entry is a signal that arrived before the job began to wait
+    for it.
+    """
 
     name: str
     kind: Literal["step", "wait", "join"]
@@ -100,13 +102,15 @@ class _JobFacts(TypedDict):
 
 
 class JobSummary(_JobFacts):
-    """A job in a list. `text`, `result` and `error` are cut to 200 characters, and the attempts lack their errors."""
+    """A job as it appears in a list. `text`, `result` and `error` are truncated to 200 characters, and the attempts
+    do not include their errors.
+    """
 
     result: str | None
 
 
 class JobRecord(_JobFacts):
-    """All that the cluster knows of a job. Times are milliseconds since the Unix epoch."""
+    """The full record of a job. Times are milliseconds since the Unix epoch."""
 
     #: The value that was enqueued.
     data: Any
@@ -119,7 +123,7 @@ class JobRecord(_JobFacts):
 
 
 class JobFilter(TypedDict, total=False):
-    """A job must meet all conditions."""
+    """Conditions for selecting jobs. A job matches only if it meets all of them."""
 
     state: Status | None
     name: str | None
@@ -134,7 +138,9 @@ class JobFilter(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Steered:
-    """How many jobs were retried or cancelled. A dead job is `skipped` if another job has its unique name."""
+    """The outcome of a bulk retry or cancellation. `count` is the number of jobs retried or cancelled. `skipped` is
+    the number of dead jobs that were not retried because another job now has the same unique name.
+    """
 
     count: int
     skipped: int
@@ -151,7 +157,9 @@ class JobRef:
     offset: int | None
 
     def words(self, cluster: str, before_id: str = "") -> str:
-        """Returns the words that name the job in a command for this cluster."""
+        """Returns the command arguments that identify the job: its queue and id, plus `--serial` if the job belongs
+        to `cluster`.
+        """
         # A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is
         # twice the offset.
         serial = self.serial or (self.offset and 2 * self.offset)
@@ -161,7 +169,9 @@ class JobRef:
 
 
 def _shaped(shape: type, fields: JobFields | None) -> Any:
-    """Returns exactly the keys of a `TypedDict`. A node leaves out those without a value."""
+    """Returns `fields` with exactly the keys of the `TypedDict` `shape`. A node omits fields that have no value, so
+    missing keys are set to `None`.
+    """
     return fields and {name: fields.get(name) for name in shape.__annotations__}
 
 
@@ -169,7 +179,7 @@ def _shown(fields: JobFields, kind: str = "content_type", text: str = "text", bi
     try:
         return decoded(fields.get(kind), fields.get(text), fields.get(binary))
     except ValueError:
-        # Return the raw text, so that a job that has failed because of its invalid JSON can still be shown.
+        # The JSON is invalid, so return the raw text. A job that failed for this very reason must still be viewable.
         return fields.get(text)
 
 
@@ -216,7 +226,7 @@ def outcome_of(name: str, job: JobFields) -> Any:
 
 
 def progress_of(job: JobFields) -> str:
-    """Says how far a job is, for the message of a timeout."""
+    """Describes the job's state and last error, for use in a timeout message."""
     return f"it is {job.get('state', 'not stored')}" + (f" after {job['error']}" if job.get("error") else "")
 
 

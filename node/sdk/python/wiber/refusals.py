@@ -1,4 +1,6 @@
-"""What a worker does when the cluster refuses the messages of a finish or a step. Both follow the same rules."""
+"""Decides how a worker reacts when the cluster refuses the messages that are committed with a finish or a step. The
+rules are the same for finishes and steps.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +22,8 @@ def is_id_taken(error: WiberError) -> bool:
 
 
 def lacks_room(error: WiberError) -> bool:
-    """Returns whether the error, such as a full disk or a missing right, would also hit the next job. The worker
-    then waits.
+    """Returns whether the next job would fail with the same error, as with a full disk or a missing permission. If
+    so, the worker waits.
     """
     if isinstance(error, Unavailable):
         return FULL_DISK in str(error)
@@ -31,8 +33,8 @@ def lacks_room(error: WiberError) -> bool:
 def is_hopeless(error: WiberError) -> bool:
     """Returns whether a retry cannot succeed.
 
-    That includes an unknown outcome: these requests are safe to repeat, so their outcome is unknown only if an
-    id has expired.
+    This includes `OutcomeUnknown`. Finishes and steps are safe to repeat, so they raise that error only when a
+    message id has expired.
     """
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
 
@@ -46,7 +48,9 @@ def repeats_id(parent: Record, children: Sequence[Message]) -> bool:
 
 
 def leave_out(title: str, messages: list[Message], error: WiberError) -> bool:
-    """Removes the message whose id is taken, and logs that. Returns whether the error names such a message."""
+    """If `error` says that the id of one of `messages` is already in use, removes that message and logs the
+    removal. Returns whether a message was removed.
+    """
     if not (isinstance(error, Refused) and is_id_taken(error)) or (at := _place(messages, error)) is None:
         return False
     level = logging.WARNING if error.code == "id_conflict" else logging.INFO
@@ -63,7 +67,8 @@ def _place(messages: list[Message], error: Refused) -> int | None:
     def can_be_meant(message: Message) -> bool:
         if error.code == "id_conflict":
             return str(error).startswith(f"id_conflict {message.id}: ")
-        # Only a plain message can be the refused one. The cluster skips a duplicate job, and does not refuse it.
+        # The error cannot refer to a job, because the cluster skips duplicate jobs instead of refusing them. So only
+        # plain messages are candidates.
         return not message.declaration
 
     places = [at for at, message in enumerate(messages) if message.id and can_be_meant(message)]
@@ -71,9 +76,9 @@ def _place(messages: list[Message], error: Refused) -> int | None:
 
 
 def ends_delivery(error: WiberError, queue: str) -> bool:
-    """Returns whether the error means that the worker no longer has its job.
+    """Returns whether the error shows that the job is no longer assigned to this worker.
 
-    A missing group means that only if it is the group of the job's own `queue`. The missing queue could also be
-    that of a job that the handler enqueues.
+    A `no_group` error counts only if it names `queue`, the job's own queue. The same error can also name a queue
+    that the handler enqueues to.
     """
     return isinstance(error, Refused) and str(error).startswith(("receipt_expired", "cancelled", f"no_group {queue} "))

@@ -52,13 +52,16 @@ def declared_workers() -> list[Worker]:
 
 
 def run(*workers: Worker, grace: Seconds | None = None, probe: int | str | None = None) -> None:
-    """Runs these workers, or else all tasks and decorated functions, until SIGTERM or Ctrl-C. Then lets their jobs end.
+    """Runs the given workers until SIGTERM or Ctrl-C, then waits for their running jobs to end. Without workers,
+    runs all tasks and decorated functions.
 
-    The program's own handler gets the first signal, too. A second one ends the process at once. Call it in the main thread.
+    The first signal is also passed to the program's own signal handler. A second signal ends the process at
+    once. Call this function from the main thread.
 
     Args:
-        grace: So long after the signal, running jobs go back without losing an attempt. Default: each worker's own.
-        probe: A port, or `host:port`, at which `GET /alive` and `GET /ready` are answered. Default: none.
+        grace: How long to wait after the signal. Jobs that are still running then return to the queue without using
+            up an attempt. Default: each worker's own setting.
+        probe: A port, or `host:port`, for serving `GET /alive` and `GET /ready`. Default: none.
     """
     if wrong := [worker for worker in workers if not isinstance(worker, Worker)]:
         raise TypeError(f"run takes workers, such as wiber.Worker(queue, [task]), and not {wrong[0]!r}")

@@ -63,7 +63,7 @@ class Schedules:
         job_name: str | None = None,
         declared: bool = False,
     ) -> None:
-        """`declared` says that a worker declares the schedule."""
+        """Creates or replaces a schedule. `declared` is true if the schedule comes from a worker's code."""
         if isinstance(data, bytes | bytearray | memoryview):
             raise TypeError("the data of a schedule is text or JSON")
         cluster, (kind, body) = self._cluster, encoded(data, f"the data of the schedule {name}")

@@ -1,4 +1,6 @@
-"""Lets Sentry's SDK see each attempt on its own, and each dead job. It does nothing unless the program imports that."""
+"""Sentry integration: gives each attempt its own Sentry scope, and reports dead jobs. Does nothing unless the
+program imports `sentry_sdk`.
+"""
 
 import sys
 from collections.abc import Iterator
@@ -18,9 +20,10 @@ def fork_scopes(source: Context, target: Context) -> None:
 
 
 def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
-    """Sends a logged error to Sentry, unless Sentry reports it by itself.
+    """Sends a logged error to Sentry, unless Sentry's SDK already reports it automatically.
 
-    Up to version 2, Sentry reports every logged error. Later versions do so only with an `event_level`.
+    Up to version 2, the SDK reports every logged error. Later versions report logged errors only if
+    `event_level` is set.
     """
     sdk: Any = sys.modules.get("sentry_sdk")
     if getattr(sdk, "VERSION", "0.").startswith(("0.", "1.", "2.")):

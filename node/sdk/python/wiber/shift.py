@@ -1,4 +1,6 @@
-"""A worker from its start to its stop: it joins its queue, stays in it through failures, and takes jobs."""
+"""The lifecycle of a worker, from start to stop: the worker joins its queue, rejoins after failures, and receives
+jobs.
+"""
 
 from __future__ import annotations
 
@@ -95,7 +97,8 @@ class Shift:
             self.stop(self.worker.grace)
 
     def limits_of(self, job: Job) -> Limits:
-        # Before log format 5, a job's result is stored as one more message of its finish, so leave room for it.
+        # Before log format 5, a job's result is an extra message in the batch that finishes the job. Reserve one slot
+        # of the batch for the result.
         has_result = self.cluster.is_older and RESULT_TTL in job.headers
         return Limits(MAX_BATCH - 1, self._limits.message_bytes) if has_result else self._limits
 
@@ -135,8 +138,9 @@ class Shift:
             return {}
 
     async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped. Does so only if answering its job could start another job
-        with the same key or unique name, which would then run concurrently.
+        """Waits for a handler that cannot be stopped, but only if its job blocks other jobs through a key or a
+        unique name. Reporting the job's outcome would release the key or name, and the next job would then run
+        while this handler is still running.
         """
         if not await excludes_others(self.cluster, lease.job):
             return
@@ -170,8 +174,8 @@ class Shift:
         cluster, problem = self.cluster, ""
         denied_since: float | None = None
         if cluster.capture:
-            # Take no jobs while a test captures enqueues. The test may run an application's lifespan, which starts its
-            # worker.
+            # Do not consume jobs while a test captures enqueues. A worker can start during such a test, because the
+            # test can run an application's lifespan hooks.
             await self.stopping.wait()
             return
         while True:
@@ -201,10 +205,10 @@ class Shift:
                 await asyncio.sleep(_PING_SECONDS)
 
     async def _schedule(self) -> None:
-        """Sets the schedules once for each cluster and log format.
+        """Creates or replaces the worker's schedules, once per cluster and log format.
 
-        Afterwards it only recreates a missing schedule, because a newer worker may have changed the existing
-        ones.
+        Later calls only recreate missing schedules. They leave existing schedules alone, so that they do not
+        undo changes by a newer worker.
         """
         cluster, worker = self.cluster, self.worker
         schedules = Schedules(cluster, self.name, worker.queue._declaration)
@@ -221,8 +225,8 @@ class Shift:
             log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
 
     async def _take_turns(self, prepared: str) -> None:
-        """Joins the queue again after each rest (see `turns.py`). The worker counts as joined during rests and
-        rejoins.
+        """Joins the queue, and rejoins it after each rest. A rest is a pause that lets other queues use the child
+        processes (see `turns.py`). `is_joined` stays true while the worker rests or rejoins.
         """
         try:
             await self._be_member(prepared, False)
@@ -238,8 +242,8 @@ class Shift:
                 self._deaths = None
 
     async def _be_member(self, prepared: str, has_turn: bool) -> None:
-        """Joins the queue at one node of the cluster with the id `prepared`, and returns when that connection is
-        lost.
+        """Connects to a node, joins the queue, and returns when the connection is lost. Returns at once if the
+        node's cluster id differs from `prepared`.
         """
         cluster, worker, last_receipt = self.cluster, self.worker, None
         self._has_rested, turns = False, self.pool.turns if self.pool else None
@@ -285,8 +289,8 @@ class Shift:
                 drain = functools.partial(connection.send, line("DRAIN", self.name, GROUP))
                 seat = Seat(self.running, worker.concurrency, limit, self._known_settings, rest, drain)
             work = line("WORK", self.name, GROUP, max_in_flight=seat.limit if seat else limit)
-            # Keep this connection open until `_leave` has ended, even if the node is silent, because closing it counts
-            # as a crash.
+            # Keep this connection open until `_leave` returns, even if the node stops responding. The cluster would
+            # count a closed connection as a worker crash.
             connection.on_push, connection.closes_when_silent = take, False
             try:
                 await _unless_silent(connection, work + hold, 2)

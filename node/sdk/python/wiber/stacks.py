@@ -1,4 +1,6 @@
-"""Finds out where a handler is when it times out, and makes a traceback of that for logs and error trackers."""
+"""Captures a handler's stack when the handler times out, and converts the stack to a traceback for logs and error
+trackers.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +22,8 @@ _LIBRARY = os.path.dirname(__file__)
 
 
 def _of_handler(stack: Stack) -> Stack:
-    """Returns the stack without the calls that have led to the handler. The result is empty if the thread runs no
-    handler.
+    """Strips the frames of the handler's callers from `stack`. Returns an empty stack if the thread is not running
+    a handler.
     """
     starts = [at for at, (file, _, _) in enumerate(stack) if file == os.path.join(_LIBRARY, "attempt.py")]
     stack = stack[: max(starts, default=0)]
@@ -31,7 +33,9 @@ def _of_handler(stack: Stack) -> Stack:
 
 
 def watcher(task: asyncio.Task[Any] | None = None) -> Callable[[], Stack]:
-    """Returns a function by which another thread reads the stack of this thread, or of its `task`."""
+    """Returns a function that reads the stack of the current thread, or of `task` if given. The function can be
+    called from another thread.
+    """
     thread, greenlet = threading.get_ident(), sys.modules["greenlet"].getcurrent() if green.is_patched() else None
 
     def read() -> Stack:
@@ -48,7 +52,9 @@ def watcher(task: asyncio.Task[Any] | None = None) -> Callable[[], Stack]:
 
 
 def in_dump(dump: bytes) -> Stack:
-    """Reads the output of `faulthandler`, which works although a handler blocks the interpreter."""
+    """Extracts the handler's stack from a `faulthandler` dump. `faulthandler` can write a dump even while a handler
+    blocks the interpreter.
+    """
     for thread in dump.decode("unicode_escape", "replace").split("\n\n"):
         calls = re.findall(r'File "(.*)", line (\d+) in (.*)', thread)
         if stack := _of_handler([(file, int(line), name) for file, line, name in calls]):
@@ -63,6 +69,6 @@ def traceback_of(stack: Stack) -> TracebackType | None:
     traceback = None
     for file, line, name in stack:
         code = blank.__code__.replace(co_filename=file, co_name=name, co_firstlineno=line)
-        # Sentry shows the source only of a frame whose globals have this key.
+        # Put `__name__` in the frame's globals. Without that key, Sentry does not show the frame's source code.
         traceback = TracebackType(traceback, FunctionType(code, {"__name__": None})().gi_frame, -1, line)
     return traceback

@@ -36,8 +36,9 @@ class Steering:
 
     @property
     def _as_reader(self) -> bytes:
-        """The declaration for requests that only read, which changes no setting. If the full declaration was
-        already sent, returns that one, so that nothing is sent again.
+        """Returns the queue declaration for read-only requests. This declaration changes no settings. If the full
+        declaration has already been sent, returns the full declaration instead, so that the client sends no
+        second declaration.
         """
         is_declared = self.client._cluster.declarations.has(self._declaration)
         return self._declaration if is_declared else by(self._declaration, "reader")
@@ -47,8 +48,8 @@ class Steering:
 
     async def _ask(self, verb: str, changes: bool = False, /, **options: object) -> Any:
         command = line(verb, self.name, GROUP, **options)
-        # Changing a lane needs the full declaration, because a lane's settings build on the queue's settings in the
-        # code.
+        # `LANE` needs the full declaration, because a lane's settings depend on the queue settings that the code
+        # specifies.
         need = self._declaration if verb == "LANE" else self._as_reader
         return (await self.client._cluster.ask(command, changes=changes, needs=[need])).document
 
@@ -69,7 +70,9 @@ class Steering:
     def counts(self, *, sleeping: bool) -> dict[Status, int]: ...
 
     def counts(self, *, sleeping: bool = False) -> dict[Any, int]:
-        """Returns the number of jobs in each state. Without `sleeping`, the sleeping jobs count as retrying."""
+        """Returns the number of jobs in each state. Sleeping jobs are counted as retrying, unless `sleeping` is
+        true.
+        """
         return blocking(self._counts)(sleeping)
 
     @on_loop
@@ -85,9 +88,10 @@ class Steering:
 
     @on_loop
     async def ajobs(self, state: State | None = None, *, after: int = 0, limit: int = 100) -> list[dict[str, Any]]:
-        """Lists jobs `after` an offset, each with its `offset`, `id`, `key`, `state`, `attempt` and `error`.
+        """Lists the jobs that follow the offset `after`. Each item has `offset`, `id`, `key`, `state`, `attempt`
+        and `error`.
 
-        Delayed jobs are listed only by their state, and have no offset.
+        Delayed jobs have no offset, and are listed only if `state` is "delayed".
         """
         if state != "delayed":
             return list((await self._ask("JOBS", **settings(state=state, after=after, limit=limit)))["jobs"])
@@ -120,7 +124,9 @@ class Steering:
 
     @on_loop
     async def aretry_matching(self, **conditions: Unpack[JobFilter]) -> Steered:
-        """Runs the delayed and retrying jobs that meet the conditions now, and the dead ones again."""
+        """Retries the jobs that meet the conditions. Delayed and retrying jobs become ready now, and dead jobs run
+        again.
+        """
         return await self._steer("retry", conditions)
 
     retry_matching = blocking(aretry_matching)
@@ -140,7 +146,7 @@ class Steering:
         return Steered(sum(step["count"] for step in steps), sum(step["skipped"] for step in steps))
 
     async def _steps(self, options: dict[str, object], changes: bool) -> AsyncIterator[Any]:
-        """Yields the pages of a search. A queue that does not exist yet has none."""
+        """Yields the result pages of a search. Yields nothing if the queue does not exist yet."""
         cluster, position, id = self.client._cluster, None, ""
         try:
             while position or not id:
@@ -174,7 +180,9 @@ class Steering:
 
     @on_loop
     async def alanes(self) -> list[dict[str, Any]]:
-        """Lists the lanes, each with its counts, its settings, and `why` it waits."""
+        """Lists the lanes. Each item has the lane's counts, its settings, and `why`: the reason that the lane is
+        waiting.
+        """
         lanes: list[dict[str, Any]] = []
         after = None
         while True:
@@ -222,17 +230,18 @@ class Steering:
         overlap: Literal["allow", "skip"] | None = None,
         job_name: str | None = None,
     ) -> None:
-        """Lets the cluster enqueue `data` by `cron` in a `zone`, or `every` so long.
+        """Creates a schedule that makes the cluster enqueue `data`, either at the times of `cron` or at the
+        interval `every`.
 
-        Replaces this queue's schedule of the same name.
+        If this queue already has a schedule with this name, replaces it.
 
         Args:
-            cron: An expression such as `30 2 * * *`. Give either this or `every`.
+            cron: An expression such as `30 2 * * *`. Pass either `cron` or `every`.
             zone: The time zone of `cron`, such as `Europe/Berlin`. Default: UTC.
             every: The seconds between two runs.
-            key: The key of its jobs. Default: none.
-            overlap: "skip" leaves out a run while the last one's job has not ended. Default: "allow".
-            job_name: The name of its jobs, such as `task.name`. Default: none.
+            key: The key of the enqueued jobs. Default: none.
+            overlap: With "skip", a run is skipped if the previous run's job has not ended. Default: "allow".
+            job_name: The name of the enqueued jobs, such as `task.name`. Default: none.
         """
         await self._schedules.set(
             name, data, cron=cron, zone=zone, every=every, key=key, overlap=overlap, job_name=job_name
@@ -256,7 +265,9 @@ class Steering:
 
     @on_loop
     async def apause_schedule(self, name: str) -> None:
-        """Leaves out the runs of a schedule until it is resumed. Declaring it again does not resume it."""
+        """Pauses a schedule: its runs are skipped until it is resumed. Declaring the schedule again does not resume
+        it.
+        """
         await self._schedules.steer(name, pause=True)
 
     pause_schedule = blocking(apause_schedule)
@@ -269,7 +280,7 @@ class Steering:
 
     @on_loop
     async def arun_schedule(self, name: str) -> JobHandle:
-        """Enqueues the job of a schedule now, also if that is paused."""
+        """Enqueues a schedule's job now, even if the schedule is paused."""
         return self._handle(self.client, await self._schedules.run(name))
 
     run_schedule = blocking(arun_schedule)

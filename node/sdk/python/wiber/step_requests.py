@@ -1,6 +1,7 @@
-"""What a handler's steps ask of the cluster.
+"""The requests that a handler's steps send to the cluster.
 
-The requests are values, so that a worker's journal, the parent of a process and a unit test can each serve them.
+Each request is a plain value, so it can be served by a worker's journal, by the parent of a child process, or by
+a unit test.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ Report = tuple[float, str | None]
 
 
 class Find(NamedTuple):
-    """Asks for a step's stored document. The answer is `None` if no outcome is stored. Refused if the step cannot
-    begin.
+    """A request for a step's stored document. The answer is `None` if the step has no stored outcome. The request
+    is refused if the step cannot begin.
     """
 
     kind: Kind

@@ -1,4 +1,6 @@
-"""The values of steps and signals. A handler only gets what was read back from the stored form, so all runs agree."""
+"""Encodes and decodes the values of steps and signals. A handler always receives the value as decoded from its
+stored form, so the first run and later runs see the same value.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,7 @@ def _compiled(hint: Any) -> Codec:
 
 
 def codec_for(what: str, hint: Any, function: Callable[..., object] | None = None) -> Codec:
-    """Returns the codec of `hint`, or else of the function's annotation."""
+    """Returns the codec for the type `hint`. If `hint` is `None`, uses the return annotation of `function`."""
     try:
         hint = _return_type(function) if hint is None and function else hint
         return _AS_IS if hint in (None, Any, bytes) else _compiled(hint)
@@ -60,11 +62,13 @@ def dump(what: str, codec: Codec, value: Any) -> Encoded:
 
 
 def dump_by_class(what: str, value: Any) -> Encoded:
-    """Encodes a value by its own class. For values whose type only the reader specifies."""
+    """Encodes `value` according to its runtime class. Used when the sender has no type annotation, and only the
+    reader specifies a type.
+    """
 
     def convert(way: int, model: Any, given: Any) -> Any:
-        """Dumps (`way` 0) or loads (`way` 1) `given`. Each part gets the codec for the class of the same part in
-        `model`.
+        """Encodes `given` if `way` is 0, and decodes it if `way` is 1. Walks `model` in parallel: the class of each
+        element of `model` selects the codec for the matching element of `given`.
         """
         if isinstance(model, _PLAIN):
             return given
@@ -81,7 +85,7 @@ def dump_by_class(what: str, value: Any) -> Encoded:
 
 
 def document_of(value: Encoded) -> dict[str, Any]:
-    """Returns the fields in which a node gives this value back."""
+    """Returns the value as it appears in a node's answer: `content_type`, plus `text` or `base64`."""
     try:
         return {"content_type": value[0], "text": value[1].decode()}
     except UnicodeDecodeError:
@@ -93,7 +97,7 @@ def value_of(step: Mapping[str, Any]) -> Any:
 
 
 def load(what: str, codec: Codec, step: Mapping[str, Any], empty: object = None) -> Any:
-    """`empty` takes the place of a value that is absent or null."""
+    """Decodes the stored value of `step`. If that value is absent or null, decodes `empty` instead."""
     try:
         return load_value(codec, empty if (value := value_of(step)) is None else value, step.get("content_type"))
     except (Misfit, ValueError, RecursionError) as error:

@@ -34,7 +34,7 @@ _JOIN: ContextVar[Join] = ContextVar("wiber.join")
 
 
 def enclosing(job: Job) -> Step | None:
-    """Returns the job's step that the calling code is a part of."""
+    """Returns the step of `job` that the calling code runs inside, or `None`."""
     if (step := STEP.get(None)) and step.job is job:
         return step
     if job._passage and job._passage.running and CURRENT.get(None) is not job:
@@ -44,13 +44,15 @@ def enclosing(job: Job) -> Step | None:
 
 
 def listing(job: Job) -> Join | None:
-    """Returns the job's join whose iterable the calling code is a part of."""
+    """Returns the open join of `job` if the calling code runs inside that join's iterable of children. Otherwise
+    returns `None`.
+    """
     return join if (join := _JOIN.get(None)) and join._passage is job._passage and join.is_open else None
 
 
 def note_stray(passage: Passage, message: Message) -> None:
-    """Remembers a message that is added to the job's finish while a step or join is running. The message may have
-    been meant for that step or join, so the library warns if it gets lost.
+    """Records that `message` was added to the job's finish while a step or join was running. The user possibly
+    meant the message to be part of that step or join, so the library warns if the message is later lost.
     """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
@@ -58,8 +60,8 @@ def note_stray(passage: Passage, message: Message) -> None:
 
 
 def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
-    """Warns that a failed step or join drops its messages. If several jobs share a callback, some of these messages
-    may have been added for other jobs.
+    """Logs a warning that the messages of a failed step or join are dropped. If several jobs share a callback, the
+    dropped messages can include some that were meant for other jobs.
     """
     if topics := ", ".join(sorted({message.topic for message in batch.messages})):
         text = "%s drops the messages to %s that were added in the context of %s, which has failed"
@@ -98,7 +100,9 @@ class Step:
         return bool(self._storing and not (self._storing.done() and self._storing.exception()))
 
     def is_skipped(self) -> bool:
-        """Returns whether later runs skip its function."""
+        """Returns whether later runs of the job can skip this step's function: this step or an enclosing step is
+        stored, or is being stored.
+        """
         return self._may_be_stored() or bool(self._outer and self._outer.is_skipped())
 
     def run(self) -> Any:
@@ -166,8 +170,8 @@ class Step:
 
     @validating
     def _store(self, value: Any) -> Future[Any]:
-        """Stores the value, and returns a future of the stored document. If another worker has stored the step
-        meanwhile, that worker's value counts.
+        """Stores the step's value, and returns a future that resolves to the stored document. If another worker
+        stored the step first, the document contains that worker's value.
         """
         sent = step_values.dump(self.title, self._codec, value)
         self.job._limits.check(sent[1], f"the value of {self.title}")
@@ -182,7 +186,7 @@ class Step:
 
 
 class _Sleeper:
-    """What a wait and a join have in common."""
+    """The base class of waits and joins, which can both put the job to sleep."""
 
     def __init__(self, passage: Passage, kind: Kind, name: str) -> None:
         self._passage, self._name, self._wanted, self._failure = passage, name, Find(kind, name), passage.failure
@@ -206,8 +210,8 @@ class _Sleeper:
         return blocking(self._passage.write_alone)(write, self._failure)
 
     async def _awrite(self, write: Write) -> Any:
-        # Call `holds_up` on the handler's own loop. Another loop could look just between two steps of a concurrent
-        # task, and wrongly conclude that no step is left.
+        # Call `holds_up` on the handler's own event loop. On another loop, the check could run in the gap between two
+        # steps of a concurrent task, and wrongly conclude that all steps have ended.
         while write.may_sleep and self._passage.holds_up(self._name):
             await on_loop(self._passage.wait_for_others)(self._name)
         return await on_loop(self._passage.write_alone)(write, self._failure)
@@ -240,7 +244,7 @@ class Wait(_Sleeper):
 
 
 class Join(_Sleeper):
-    """Sends the children in pieces, so that only one piece is in memory."""
+    """A join. Sends its child jobs in batches ("pieces"), so that only one piece is in memory at a time."""
 
     def __init__(self, passage: Passage, name: str, waits: bool) -> None:
         super().__init__(passage, "join", name)
@@ -301,8 +305,8 @@ class Join(_Sleeper):
                 _JOIN.reset(own)
 
     def _last_pieces(self) -> Iterator[Write]:
-        # With another wait or join in progress, send the children now: the job may sleep there first, and these
-        # children must run meanwhile.
+        # If another wait or join is in progress, send the remaining children now. The job could go to sleep in that
+        # other wait or join first, and these children must run while it sleeps.
         if self._waits and len(self._passage.calls) > 1:
             if self._piece:
                 yield self._cut(has_more=True)
@@ -310,7 +314,9 @@ class Join(_Sleeper):
         yield self._cut(has_more=False)
 
     def _add(self, child: Message) -> Write | None:
-        """Returns the previous piece if this child begins a new one."""
+        """Appends `child` to the current piece. If that piece is already full, starts a new piece and returns the
+        request that stores the full piece.
+        """
         if not (isinstance(child, Message) and child.declaration):
             raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")
         self._passage.job._limits.check(child.body, "a child")

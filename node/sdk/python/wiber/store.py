@@ -30,8 +30,10 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
         _, outcome, _, offset, *_ = f"{text} 0".split()
         return Stored(sent_id, outcome == "duplicate" and not is_own_id, int(offset) or None)
     job = json.loads(text.removeprefix("OK enqueued "))
-    # If this call generated the id, a duplicate can only come from its own retry, so do not report it as a duplicate.
-    # An even serial belongs to a job without a delay, and is twice its offset.
+    # If this call generated the id, only a retry of this same call can have stored the job before. Do not report that
+    # as a duplicate.
+    #
+    # A job without a delay has an even serial, and its offset is half of that serial.
     duplicate, serial = job["duplicate"] and not (is_own_id and job["id"] == sent_id), job.get("serial")
     return Stored(job["id"], duplicate, serial // 2 if serial and serial % 2 == 0 else None, serial)
 
@@ -39,7 +41,7 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
 async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicates: bool) -> list[Stored]:
     """Stores the messages in one commit.
 
-    With `refuses_duplicates`, a job with a known id refuses the batch.
+    If `refuses_duplicates` is true, the cluster refuses the whole batch when a job's id is already in use.
     """
     ids = tuple(message.id or new_id() for message in messages)
     if cluster.capture:
@@ -66,7 +68,9 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
 
 
 def pieces(messages: Sequence[Message]) -> Iterator[list[Message]]:
-    """Splits jobs into batches that a node takes. A batch cannot have an id twice."""
+    """Splits jobs into batches that fit a node's count and size limits. Also starts a new batch when an id repeats,
+    because the ids in a batch must be unique.
+    """
     piece, size, ids = list[Message](), 0, set[str]()
     for message in messages:
         if len(piece) == MAX_BATCH or (piece and size + message.size > PIECE_BYTES) or message.id in ids:

@@ -24,9 +24,10 @@ _PROBE_SECONDS = 2
 
 
 class Subscription:
-    """Yields each record once, in order, to `for` or `async for`. Use it in `with`, or close it.
+    """Yields each record once, in order, in a `for` or `async for` loop. Use the subscription as a context manager,
+    or close it yourself.
 
-    After `Skipped` or `Restarted`, it can go on.
+    You can continue iterating after it raises `Skipped` or `Restarted`.
     """
 
     def __init__(
@@ -116,8 +117,8 @@ class Subscription:
     async def _follow(self, connection: Connection) -> None:
         while True:
             try:
-                # Probe with a strong read regularly. A node that is cut off just sends no records, but it fails this
-                # read.
+                # Send a strong read at regular intervals, to detect a node that is cut off from the cluster. Such a
+                # node looks idle because it sends no records, but it fails a strong read.
                 while True:
                     await asyncio.wait([connection.closed], timeout=_PROBE_SECONDS)
                     await connection.ask(line("READ", self._topic, last=0, key=self._options["key"]))
@@ -169,7 +170,9 @@ class Subscription:
             self._next = int(words[4]) + 1 if self._is_pattern else int(words[3])
 
     async def _check_origin(self, connection: Connection) -> None:
-        """Checks that the position is still valid, and not from before a restore or a restart of the topic."""
+        """Checks that the subscription's position is still valid. If the cluster was replaced or the topic was
+        deleted, resets the position and reports `Restarted`.
+        """
         _, _, word, applied, now = (await connection.ask(line("ORIGIN", self._topic))).words
         created, seen = None if word == "-" else int(word), self._seen_index
         if self._cluster_id not in ("", connection.cluster):
@@ -185,8 +188,9 @@ class Subscription:
         self._seen_index = max(self._seen_index, self._created)
 
     async def _enter_new_cluster(self, now: float) -> None:
-        """Sets the position after a switch to another cluster. If that cluster was restored, goes on with its
-        unread records. Otherwise, starts at its first record.
+        """Sets the position after the subscription has reconnected to a different cluster. If the new cluster was
+        restored from the old cluster, continues with the records that are still unread. Otherwise starts at the
+        first record.
         """
         since, earlier = f"{self._seen_time + 1e-6:.6f}", self._next
         if now <= self._seen_time or self._options["table"] or earlier is None:

@@ -1,4 +1,6 @@
-"""Tasks: functions whose calls are jobs. A job has the task's name, and the arguments by name as its data."""
+"""Tasks: functions that run as jobs. The job's name is the task's name, and the job's data maps parameter names to
+arguments.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +59,9 @@ class TaskOptions(TypedDict, total=False):
 
 
 class TaskCall(Generic[P, T]):
-    """A task with options for its jobs. Arguments that do not fit the annotations raise `TypeError`."""
+    """A task, combined with options for the jobs that it enqueues. Raises `TypeError` for arguments that do not
+    match the annotations.
+    """
 
     def __init__(self, task: Task[P, T], options: JobOptions) -> None:
         self._task, self._options = task, options
@@ -88,7 +92,9 @@ class TaskCall(Generic[P, T]):
             CALL.reset(token)
 
     def message(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskMessage[T]:
-        """Returns the job for `Queue.enqueue_many`, `Client.batch`, `Job.enqueue` or `Job.join`."""
+        """Builds the job without enqueuing it. Pass the result to `Queue.enqueue_many`, `Client.batch`,
+        `Job.enqueue` or `Job.join`.
+        """
         data, token = self._task._begin_call(args, kwargs)
         try:
             return typing.cast("TaskMessage[T]", self._task.queue.message(data, **self._options))
@@ -97,7 +103,9 @@ class TaskCall(Generic[P, T]):
 
 
 def _module_of(function: Callable[..., object]) -> str:
-    """Returns the name of the function's module. For a script, returns the name by which a worker imports it."""
+    """Returns the name of the function's module. For a script, returns the name that a worker would import, instead
+    of `__main__`.
+    """
     if function.__module__ not in ("__main__", "__mp_main__"):
         return function.__module__
     main = sys.modules[function.__module__]
@@ -105,7 +113,9 @@ def _module_of(function: Callable[..., object]) -> str:
 
 
 class Task(TaskCall[P, T]):
-    """A function that `Queue.task` has decorated. Calling it runs it here, and `enqueue` lets a worker run it."""
+    """A function decorated with `Queue.task`. A direct call runs the function in this process. `enqueue` adds a
+    job, so that a worker runs the function.
+    """
 
     def __init__(self, queue: Queue, function: Callable[P, Any], options: TaskOptions) -> None:
         refuse_others(options, TaskOptions.__optional_keys__, "a task")
@@ -188,7 +198,7 @@ class Task(TaskCall[P, T]):
     def _begin_call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Token[Call | None]]:
         codec, keywords = self._codecs[0], list(kwargs) if self._is_decorated else None
         try:
-            # Call the slow `bind` only when necessary. The codec detects missing arguments, too.
+            # `bind` is slow, so call it only when necessary. The codec also detects missing arguments.
             if kwargs or len(args) != len(self._positional):
                 arguments = dict(self._signature.bind(*args, **kwargs).arguments)
             else:
@@ -255,8 +265,8 @@ class TaskDecorator(Protocol):
 
 
 def add_task(tasks: dict[str, Task[..., Any]], task: Task[..., Any]) -> None:
-    """Adds a task, and refuses a second function under the same task name. Two functions that one factory has made
-    count as different functions, although only their closures differ.
+    """Adds `task` to `tasks`. Raises `ValueError` if a different function already has the same task name. Two
+    closures from the same factory count as different functions, even though they share their code.
     """
     other = tasks.get(task.name, task)
     if other._origin != task._origin or ("<" in task._origin[1] and other.function is not task.function):

@@ -44,9 +44,11 @@ class Cluster:
 
 @contextmanager
 def temporary_cluster(*, exclusive: bool = False) -> Iterator[Cluster]:
-    """Runs `wiber up --temporary`. Meanwhile `WIBER_ADDR` names it, so queues without a client use it.
+    """Starts a temporary cluster with `wiber up --temporary`. Inside the `with` block, `WIBER_ADDR` points to this
+    cluster, so queues without an explicit client use it.
 
-    If it is `exclusive`, as in the fixtures, every `Client` of this process uses it, whatever its addresses are.
+    With `exclusive`, every `Client` in this process uses the temporary cluster and ignores its own addresses.
+    The fixtures set `exclusive`.
     """
     program = shutil.which("wiber", path=sysconfig.get_path("scripts")) or shutil.which("wiber")
     if not program:
@@ -81,7 +83,7 @@ class Enqueued:
 
 
 class Captured(list[Enqueued]):
-    """What was enqueued, in its order."""
+    """The captured jobs and messages, in the order they were enqueued."""
 
     def of(self, task: Task[..., Any]) -> list[dict[str, Any]]:
         """Returns the arguments of each job of this task, by name, as the function would get them."""
@@ -113,9 +115,10 @@ class _NoCluster(clusters.Cluster):
 
 @contextmanager
 def capture() -> Iterator[Captured]:
-    """Lists what any thread enqueues or publishes meanwhile, and stores nothing.
+    """Captures the jobs and messages that any thread enqueues or publishes inside the `with` block. Nothing is
+    stored.
 
-    A worker that starts meanwhile gets no jobs. Other calls to a cluster raise.
+    A worker that starts inside the block receives no jobs. Any other call to a cluster raises an error.
     """
     captured = Captured()
     with mock.patch.object(clients, "stand_in", functools.partial(_NoCluster, captured)):
@@ -190,7 +193,9 @@ class MadeJob(Job):
         return None
 
     def _store(self, write: Write) -> bool:
-        """Returns whether the handler goes on."""
+        """Stores a step, a wait or a piece of a join in memory. Returns true if the handler continues, and false if
+        the job goes to sleep.
+        """
         if write.kind == "join":
             return self._store_piece(write)
         if write.value:
@@ -273,7 +278,9 @@ def make_job(
     signals: Mapping[str, Any] | None = None,
     children: Mapping[str, Sequence[Any]] | None = None,
 ) -> MadeJob:
-    """Returns a job with these attributes, for a handler, a hook or `running`. Its data passes through JSON."""
+    """Builds a job for a test. Pass it to a handler, a hook or `running`. The data is encoded and decoded as JSON,
+    as for a real job.
+    """
     kind, body = encoded(data, f"the data for {queue}")
     headers = {TYPE: kind, **({JOB_NAME: name} if name else {}), **(headers or {})}
     place = {"topic": queue, "offset": 1, "logical_time": 1, "corrected_ts": time.time()}
@@ -288,7 +295,9 @@ def make_job(
 
 @contextmanager
 def running(job: MadeJob | None = None) -> Iterator[MadeJob]:
-    """Meanwhile `wiber.current_job()` returns this job, or else a first attempt. Each use is a new run of it."""
+    """Makes `wiber.current_job()` return `job` inside the `with` block. The default is a new job on its first
+    attempt. Each `with` block counts as a new run of the job.
+    """
     token = CURRENT.set(job := job or make_job())
     job._begin_run()
     try:

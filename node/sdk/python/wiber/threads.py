@@ -1,7 +1,8 @@
 """The library's threads.
 
-All connections live on one event loop in a thread of their own. So plain and `async` code share one implementation,
-and a handler that blocks delays no connection. A forked child starts new threads, and lets go of its parent's sockets.
+All connections run on one event loop, which has its own thread. Blocking and `async` calls therefore share one
+implementation, and a handler that blocks cannot delay a connection. A forked child starts new threads, and
+closes the sockets that it inherited.
 """
 
 import asyncio
@@ -39,8 +40,8 @@ class _Loop(asyncio.SelectorEventLoop):
         return now()
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-        """Resolves in one of the library's threads, because in asyncio's executor a slow resolver would keep the
-        process from ending.
+        """Resolves the host name in one of the library's threads. In asyncio's executor, a slow DNS lookup would
+        prevent the process from exiting.
         """
         return await off_loop(lambda: socket.getaddrinfo(host, port, **options))
 
@@ -62,8 +63,8 @@ _forks: dict[int, threading.Lock] = {}
 
 def _after_fork() -> None:
     global process
-    # Close the inherited sockets, because a child that kept a worker's connection open would hide the worker's end from
-    # the cluster.
+    # Close the inherited sockets. If the forked child kept a worker's connection open, the cluster would not notice
+    # when the worker exits.
     with open(os.devnull) as nothing:
         for inherited in process.sockets:
             if inherited.fileno() >= 0:
@@ -93,9 +94,9 @@ def this_process() -> _Process:
 
 def _loop_for_handlers() -> asyncio.AbstractEventLoop:
     new = asyncio.new_event_loop()
-    # Import `ThreadPoolExecutor` only now, because the import creates a lock, which must happen after gevent's patch.
-    # Once the interpreter is exiting, the import raises `RuntimeError`. Ignore that, because `to_thread` would fail
-    # then anyway.
+    # Import `ThreadPoolExecutor` as late as possible. The import creates a lock, and gevent must have patched the lock
+    # type by then. During interpreter shutdown, the import raises `RuntimeError`. Ignore that error, because
+    # `to_thread` cannot work during shutdown anyway.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import ThreadPoolExecutor
 
@@ -111,9 +112,9 @@ def _loop_for_handlers() -> asyncio.AbstractEventLoop:
 
 
 def loop(name: str = "wiber") -> asyncio.AbstractEventLoop:
-    """Returns the event loop of this name, and starts its thread if needed.
+    """Returns the event loop called `name`, and starts its thread if needed.
 
-    It takes no lock, because one that was made before gevent's patch would block all greenlets.
+    This function uses no lock, because a lock created before gevent's monkey patching would block all greenlets.
     """
     own = this_process()
     if name not in own.loops:
@@ -134,15 +135,15 @@ def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
         try:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
-            # On the library's own loop, these exceptions come from a signal, which gevent can deliver to any greenlet.
-            # Re-raise them there. On the handlers' loop, only log them.
+            # On the handlers' loop, only log these exceptions. On the library's own loop, re-raise them: there they
+            # come from a signal, which gevent can deliver to any greenlet.
             if name != HANDLERS:
                 raise
             logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
 
 
 def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Starts a task, and keeps it from the garbage collector."""
+    """Starts a task, and stores a reference to it so that it is not garbage-collected."""
     task = asyncio.create_task(work)
     process.tasks.add(task)
     task.add_done_callback(process.tasks.discard)
@@ -150,8 +151,8 @@ def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 
 
 def shared(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Starts a task that several callers await. If it fails after all of them have gone, asyncio logs no
-    unretrieved exception.
+    """Starts a task that several callers await. If the task fails after all callers have stopped waiting, asyncio
+    does not log "Task exception was never retrieved".
     """
     task = spawn(work)
     task.add_done_callback(lambda _: task.cancelled() or task.exception())
@@ -163,7 +164,9 @@ def submit(work: Coroutine[Any, Any, T]) -> Future[T]:
 
 
 def in_thread(work: Callable[[], None]) -> None:
-    """Runs `work` in an idle thread or a new one. Unlike in an executor, a stuck thread keeps no process alive."""
+    """Runs `work` in an idle thread, or starts a new thread. Unlike an executor's threads, these threads do not
+    prevent the process from exiting if they get stuck.
+    """
     idle = process.idle_threads
 
     def serve() -> None:
@@ -197,8 +200,9 @@ def give_up_pools_at_exit() -> None:
             if thread.daemon:
                 thread.join = functools.partial(join, thread, now() + _POOL_EXIT_SECONDS)
 
-    # Register after the import. Exit functions run in reverse order, so `bound_joins` then runs before the pools join
-    # their threads. `RuntimeError` means that the exit has begun and the pools are joined already.
+    # Register `bound_joins` after the import, which registers the pools' own exit function. Exit functions run in
+    # reverse order, so `bound_joins` runs before the pools join their threads. A `RuntimeError` occurs only if shutdown
+    # has begun and the pools are already joined.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import thread as pools
 
@@ -249,7 +253,7 @@ def on_loop(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutin
 
 
 def blocking(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-    """Returns the plain form of an `async` method."""
+    """Wraps an `async` method in a blocking method."""
 
     @functools.wraps(method, assigned=("__module__", "__doc__"))
     def called(*args: P.args, **kwargs: P.kwargs) -> T:

@@ -1,4 +1,4 @@
-"""Spans by OpenTelemetry's conventions for messaging, where that is installed."""
+"""Creates spans that follow OpenTelemetry's messaging conventions, if OpenTelemetry is installed."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def _is_installed() -> bool:
 
 
 def headers() -> dict[str, str]:
-    """Returns the `traceparent` and `tracestate` headers of the current span. Other headers are left out, because
-    only these two may differ between a message and its duplicate.
+    """Returns the `traceparent` and `tracestate` headers of the current span. Omits all other tracing headers,
+    because a duplicate must have the same headers as the original message, except for these two.
     """
     found: dict[str, str] = {}
     if _is_installed():
@@ -37,7 +37,7 @@ def headers() -> dict[str, str]:
 
 
 def with_own(parent: str, own: str) -> str:
-    """Appends a field to a `traceparent`, which may be empty."""
+    """Appends the library's own field to the `traceparent` value `parent`. `parent` can be empty."""
     return (_LATER_VERSION + parent[3:] if parent.startswith("00-") else parent) + _OWN_FIELD + own
 
 
@@ -61,7 +61,9 @@ def _has_provider() -> bool:
 
 
 class _Span:
-    """A current span. Unlike OpenTelemetry's own manager, it knows which exceptions are no failures."""
+    """A context manager that starts a span and makes it current. Unlike OpenTelemetry's own context manager, it
+    does not record control-flow exceptions, such as `Sleeping`, as failures.
+    """
 
     def __init__(self, operation: str, topic: str | None, attributes: dict[str, Any], job: Job | None = None) -> None:
         from opentelemetry import propagate, trace
@@ -74,8 +76,8 @@ class _Span:
         }
         self._job, self._parent = job, propagate.extract(without_own(job.headers)) if job else None
         creation = trace.get_current_span(self._parent).get_span_context()
-        # The span that sends a batch is a client span, because each message carries the context in which it was
-        # created, and not this span's.
+        # Use a client span, not a producer span, for sending a batch. Each message of the batch carries the trace
+        # context from its own creation, not the context of this span.
         sender = trace.SpanKind.CLIENT if attributes.get("messaging.batch.message_count") else trace.SpanKind.PRODUCER
         self._span = trace.get_tracer("wiber").start_span(
             f"{operation} {topic}" if topic else operation,
@@ -109,7 +111,7 @@ class _Span:
 def producer(
     operation: str, topic: str | None, name: str | None = None, count: int | None = None
 ) -> AbstractContextManager[Any]:
-    """Gives the span, or `None` if nothing is traced."""
+    """Returns a context manager that yields the producer span, or yields `None` if tracing is off."""
     if not (_is_installed() and _has_provider()):
         return nullcontext()
     return _Span(operation, topic, {"messaging.wiber.job.name": name, "messaging.batch.message_count": count})
@@ -129,7 +131,9 @@ def consumer(job: Job) -> AbstractContextManager[object]:
 
 @contextmanager
 def suppressed() -> Iterator[None]:
-    """Keeps OpenTelemetry and Sentry from making a trace of each query."""
+    """Suppresses tracing inside the `with` block, so that OpenTelemetry and Sentry do not create a trace for each
+    query.
+    """
     with sentry.suppressed(), ExitStack() as stack:
         if _is_installed() and _has_provider():
             from opentelemetry import context, trace

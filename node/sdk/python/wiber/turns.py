@@ -1,12 +1,13 @@
-"""Shares the child processes of `--processes` among several queues, so that no job waits here for a busy child.
+"""Shares the child processes of `--processes` among several queues, so that jobs do not wait in this worker for a
+busy child.
 
-The cluster limits each membership separately, and an idle worker must listen to all its queues. So a job can
-arrive when no child is free. Its queue then *rests*: the worker gives that job back as unsent, and takes no
-further jobs from the queue. The resting queues take turns at the children that become free. Each joins again,
-with a limit of as many jobs as there are free children.
+The cluster limits each queue membership separately, and an idle worker must listen to all its queues. So a job
+can arrive when no child is free. The job's queue then *rests*: the worker returns the job to the cluster as
+undelivered, and stops consuming from that queue. As children become free, the resting queues rejoin in turn. A
+queue that rejoins limits its jobs in flight to the number of free children.
 
-A job that is given back has still counted towards its queue's rate limit. So a queue with a rate rests before it
-gets one job too many, and keeps such a job if it arrives anyway.
+A returned job still counts towards its queue's rate limit. So a rate-limited queue starts resting before a
+surplus job arrives. If a surplus job arrives anyway, the worker keeps it.
 """
 
 from __future__ import annotations
@@ -34,24 +35,24 @@ _SETTLE_SECONDS = 0.001
 
 
 def _places(concurrency: int, running: set[Lease]) -> int:
-    """Returns how many more jobs a queue may take. Jobs that are being answered need no child, so they do not
-    count.
+    """Returns how many more jobs the worker can accept from a queue. Jobs whose outcome is already being sent to
+    the cluster do not count, because they no longer occupy a child process.
     """
     return concurrency - len(running) + min(sum(lease.is_answering for lease in running), concurrency)
 
 
 def _has_rate(settings: dict[str, Any]) -> bool:
-    """Returns whether a rate limit may apply. That includes any queue with lanes, because each lane can have its
-    own rate.
+    """Returns whether the queue could be rate-limited. A queue with lanes always counts, because each lane can have
+    its own rate.
     """
     return any(map(settings.get, ("rate", "lane_rate", "lanes")))
 
 
 class Seat:
-    """One membership in a queue.
+    """The worker's current membership in one queue.
 
-    `stop` gives back the jobs that came after a given receipt. `running` also has the jobs of earlier
-    memberships.
+    `stop` returns to the cluster all jobs that were delivered after a given receipt. `running` contains the
+    queue's running jobs, including those from earlier memberships.
     """
 
     def __init__(
@@ -115,11 +116,12 @@ class Turns:
         self._timer: asyncio.TimerHandle | None = None
 
     def limit(self, concurrency: int, running: set[Lease], settings: dict[str, Any]) -> int:
-        """Returns the limit of a queue that joins after a rest."""
+        """Returns the maximum number of jobs in flight for a queue that rejoins after a rest."""
         is_alone = not (self._resting or any(of.held for of in self._open))
         if is_alone and self._is_brisk and not _has_rate(settings):
-            # If this busy queue is the only active one, give it its full concurrency. The child processes never become
-            # free all at once, so a limit of only the free children would make the queue rejoin for each job.
+            # This queue is busy and no other queue is active, so allow its full concurrency. The child processes become
+            # free one by one. If the limit were the number of free children, the queue would have to rejoin for each
+            # job.
             return concurrency
         return max(min(self._free(), _places(concurrency, running)), 1)
 
@@ -162,12 +164,12 @@ class Turns:
                 rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
-            # Rest the queues whose turn is over. Otherwise the cluster would follow each answer with the next job of
-            # the same queue, and the resting queues would never get a child.
+            # Rest the queues whose turn is over. Otherwise the cluster would replace each finished job with another job
+            # from the same queue, and the resting queues would never get a child process.
             self._rest(lambda of: bool(of.held) and of.since < turn_ago)
         elif now >= self._next_turn:
-            # Do not count a child whose job is being answered as spare, because it gets the next job of the same
-            # membership.
+            # A child that has just finished a job is not spare while the job's outcome is being sent. The same
+            # membership is about to receive its next job, which will need that child.
             spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
             if not is_awaited:
                 self._rest(lambda of: of.can_grow(spare))

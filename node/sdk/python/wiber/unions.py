@@ -1,5 +1,5 @@
-"""The codec of a union. If several member types can read a value's JSON, a note names the right type first, and
-then the others.
+"""The codec for union types. If several member types can decode a value's JSON, the producer attaches a note that
+lists them, starting with the value's real type.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ def _name_of(hint: Any) -> str:
 
 
 def as_member(hint: Any, codec: Codec) -> Codec:
-    """Wraps the codec of one member of a union, so that it refuses a value that was sent as another member.
+    """Wraps the codec of one union member, so that it refuses a value that was sent as a different member.
 
-    The check matters if this version of the program lacks that other member. The note lists the member types
-    that the producer knew, so a class that was only renamed is not in that list, and can still read its values.
+    For example, a producer sends a `B` as `A | B`, and this version of the program expects only `A`. The note
+    lists both types, so the value is refused. A class that was merely renamed does not appear in the note under
+    its new name, and can still decode its values.
     """
     name = _name_of(hint)
 
@@ -52,7 +53,12 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         return found
 
     def choose(sent: Any) -> tuple[list[str], dict[str, Any]]:
-        """Prefers the members that lose nothing: a model may ignore fields, and `datetime` also reads a date."""
+        """Returns the names of the best members for decoding `sent`, and the value that each fitting member
+        decodes.
+
+        Prefers members that encode their value back to the same JSON. The other members lose information: for
+        example, a model can ignore fields, and `datetime` also accepts a plain date.
+        """
         read, best = fitting(lambda member: member.load(sent)), []
         for name in read if len(read) > 1 else ():
             with contextlib.suppress(Misfit):
@@ -67,8 +73,9 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         notes.adopt()
         doubt(":type" in notes.found)
         [first, *_], read = notes.run(choose, sent)
-        # A reader that ignores notes decodes the JSON as the first member that fits. If that member is not one that
-        # fits `value`, refuse the value, unless one of the two is simply the other's `str()`.
+        # A reader that ignores notes decodes the JSON as `first`. Refuse `value` if it does not fit that member,
+        # because it would arrive as a different type. Make an exception if one of the two values is just the `str()` of
+        # the other.
         is_own_text = str in (type(value), type(read[first])) and str(value) == str(read[first])
         if first not in found and not is_own_text:
             raise Misfit(f"would arrive as {first}, which comes first in its union and looks the same in JSON")

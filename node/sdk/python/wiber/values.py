@@ -1,7 +1,8 @@
-"""Turns the arguments and results of tasks into JSON, and rebuilds them from their annotations.
+"""Encodes the arguments and results of tasks as JSON, and decodes them according to their annotations.
 
-An annotation is compiled once into a pair of functions. Both refuse what does not fit, so no value changes its type on
-the way. Their errors name places and types, and never values, which may be secret.
+Each annotation is compiled once into an encode function and a decode function. Both refuse values that do not
+match the annotation, so a value never changes its type in transit. Error messages contain the location and the
+types, but never the value, which could be secret.
 """
 
 from __future__ import annotations
@@ -76,8 +77,8 @@ def _dump_float(value: Any) -> float:
 
 
 def _dump_timedelta(value: Any) -> Any:
-    # Mark a very long duration as doubtful, so that it is checked for changes. From about 270 years on, a float cannot
-    # hold the microseconds.
+    # Mark a very long duration as doubtful, so that the library checks whether encoding has changed it. Above about 270
+    # years, a float of seconds loses microseconds.
     doubt(type(expect(value, timedelta)) is not timedelta or abs(value.days) > 50_000)
     return value.total_seconds()
 
@@ -123,15 +124,16 @@ def _optional(codec: Codec) -> Codec:
 
 def _collection(kind: type, build: type, item: Codec) -> Codec:
     def dump(items: Any) -> list[Any]:
-        # Refuse strings, bytes and mappings: they are iterable, but would arrive split into their elements.
+        # Refuse strings, bytes and mappings. They are iterable, but the task would receive a collection of their
+        # characters, bytes or keys.
         expected = build if isinstance(items, str | bytes | Mapping) else kind
         if (given := type(expect(items, expected))) in _COLLECTIONS.values() and given is not build:
             note("collection", given.__name__)
         else:
             doubt(given is not build)
         if isinstance(items, set | frozenset):
-            # Sort a set's items. Their order differs between processes, but a repeated job or child must have the same
-            # bytes.
+            # Sort a set's items, because their iteration order differs between processes. A job or child job that is
+            # enqueued again must encode to the same bytes.
             items = Notes().run(
                 lambda of: sorted(of, key=lambda one: json.dumps(part("<item>", item.dump, one))), items
             )
@@ -209,7 +211,9 @@ def record(fields: Mapping[str, Codec], required: Collection[str]) -> Codec:
 
 
 class Compiler:
-    """Makes codecs. Raises `TypeError` for a type that JSON cannot carry, and `NameError` for an unknown one."""
+    """Compiles type annotations into codecs. Raises `TypeError` for a type that JSON cannot represent, and
+    `NameError` for a type name that cannot be resolved.
+    """
 
     def __init__(self) -> None:
         #: The classes and aliases that have been begun. They may contain themselves.
@@ -237,7 +241,8 @@ class Compiler:
         if kind is typing.Literal:
             return _literal(of)
         if kind in (typing.Union, types.UnionType):
-            # Try `float` and `str` last, because `float` also accepts an int, and `str` the member of an enum.
+            # Try `float` and `str` last, because they would match values of other members: `float` accepts an `int`,
+            # and `str` accepts a member of a string enum.
             members = sorted(
                 of, key=lambda one: one is float or (one is str and any(isinstance(other, EnumMeta) for other in of))
             )

@@ -1,7 +1,7 @@
-"""Waits for the ends of jobs, which a node pushes.
+"""Waits for jobs to end. A node pushes a message when an awaited job ends.
 
-The waits have a connection of their own, so that large results delay no request. They end with that connection, and are
-sent again on the next one.
+The waits use a dedicated connection, so that large results do not delay other requests. When that connection
+closes, the node drops the waits, and the client sends them again on the next connection.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Workers as programs see them: their options, their start and their stop."""
+"""The public `Worker` API: options, starting and stopping."""
 
 from __future__ import annotations
 
@@ -56,10 +56,11 @@ class WorkerOptions(TypedDict, total=False):
 
 
 class Worker:
-    """Runs the jobs of a queue: plain functions in threads, and `async` ones on an event loop.
+    """Runs the jobs of a queue. Blocking functions run in threads, and `async` functions run on an event loop.
 
-    `handler` is a list of tasks, or one function that takes every `Job`. By default it is all tasks of `queue`.
-    `WorkerOptions` has the options. Use the worker in `with` or `async with`, or pass it to `run`.
+    `handler` is either a list of tasks, or one function that is called with every `Job`. The default is all
+    tasks of `queue`. See `WorkerOptions` for the options. Use the worker in `with` or `async with`, or pass it
+    to `run`.
     """
 
     #: The processes that `start` uses, under `--processes`.
@@ -129,16 +130,20 @@ class Worker:
 
     @property
     def alive(self) -> bool:
-        """Whether it was started and has not ended. It stays alive through an outage, and while it stops."""
+        """Whether the worker has started and has not ended. Stays true during an outage, and while the worker is
+        stopping.
+        """
         return bool((shift := self._shift) and not shift.ended.done())
 
     @property
     def joined(self) -> bool:
-        """Whether a node has it as a member of its queue now, so that it can get jobs."""
+        """Whether the worker is currently a member of its queue at some node, and so can receive jobs."""
         return bool((shift := self._shift) and shift.is_joined and not shift.stopping.is_set())
 
     def start(self) -> None:
-        """Starts to take jobs, and waits for no cluster. An `async` handler runs on the current event loop, if any."""
+        """Starts the worker, and returns without waiting for a connection to the cluster. An `async` handler runs
+        on the current event loop, if there is one.
+        """
         self._start(self._start_pool)
 
     def _check(self) -> None:
@@ -162,14 +167,18 @@ class Worker:
 
     @property
     def _work(self) -> object:
-        """Returns a value that is equal for workers that handle a job in the same way."""
+        """Returns a key that identifies the worker's tasks or handler code. Used to warn when two workers of one
+        queue run different functions.
+        """
         return set(self._tasks) if self._tasks else getattr(inspect.unwrap(self.handler), "__code__", self.handler)
 
     @on_loop
     async def astop(self, grace: Seconds | None = None) -> None:
-        """Takes no further jobs, and waits for the running ones. Raises the error that has ended the worker, if any.
+        """Stops accepting jobs, and waits for the running jobs to end. If an error ended the worker, raises that
+        error.
 
-        `grace` replaces the worker's own grace time. In one of the worker's handlers, the call does not wait.
+        `grace` overrides the worker's own grace period. When called from one of this worker's handlers, returns
+        without waiting.
         """
         if not (shift := self._shift):
             return
@@ -191,8 +200,8 @@ class Worker:
         blocking(self._astop)(grace)
 
     async def _astop(self, grace: Seconds | None) -> None:
-        """Calls `astop`. Passes `grace` only if it is given, because an override may take no argument, as in
-        version 0.2.0.
+        """Calls `astop`, and passes `grace` only if it is set. A subclass written for version 0.2.0 can override
+        `astop` without that parameter.
         """
         await (self.astop() if grace is None else self.astop(grace))
 

@@ -1,1 +1,1 @@
-"""An application of `test_django.py` that has only Wiber's own tasks."""
+"""A Django application for `test_django.py`. It uses only Wiber's own tasks, not Django's task framework."""

@@ -10,7 +10,9 @@ queue = wiber.Queue("plain", max_deliveries=1)
 
 @queue.task
 def query() -> str:
-    """Returns a name for the object that has the connections to the cache."""
+    """Runs a database query. Returns a random name that is stored on the cache backend object, so a test can tell
+    whether two jobs used the same object.
+    """
     with connection.cursor() as cursor:
         cursor.execute("select 1")
     return str(vars(caches["default"]).setdefault("name", os.urandom(8).hex()))

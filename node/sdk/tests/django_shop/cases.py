@@ -1,4 +1,6 @@
-"""The producer's side. It runs in Django's Python, beside a `wiber_work`."""
+"""The producer side of the Django tests. Runs in Django's own Python environment, while a `wiber_work` process runs
+the jobs.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,7 @@
-/** The CA and the login of a client. Both are reloaded from their files, so that a rotation needs no restart. */
+/**
+ * A client's CA certificate and login. Both are reloaded from their files, so they can be rotated without a
+ * restart.
+ */
 
 import { fs, types } from "./builtins.js";
 import { Connection, type Credentials } from "./connection.js";
@@ -20,8 +23,8 @@ function loginOf(user: string, password = ""): string {
 
 function readAgain(file: string | undefined, use: (text: string) => void): void {
   try {
-    // Reload only a regular file, because a pipe can be read only once. Ignore an empty file: it may be in the middle
-    // of a write, and an empty CA would select the system's CAs.
+    // Reload only a regular file, because a pipe can be read only once. Ignore an empty file: another process could
+    // still be writing it, and an empty CA would make TLS trust the system's CAs.
     const text = file && fs.statSync(file, { throwIfNoEntry: false })?.isFile() && fs.readFileSync(file, "utf8").trim();
     if (text) use(text);
   } catch (error) {
@@ -31,8 +34,8 @@ function readAgain(file: string | undefined, use: (text: string) => void): void 
 
 export class Access {
   /**
-   * A `#` field, because it contains the password. `inspect` and `JSON.stringify` would show any other kind of
-   * field.
+   * Uses a `#` field to hide the password. `inspect` and `JSON.stringify` would show a field that is merely
+   * `private`.
    */
   readonly #credentials: Credentials;
   readonly #caFile: string | undefined;

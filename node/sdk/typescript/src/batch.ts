@@ -1,6 +1,6 @@
 /**
- * The messages of a finish or a step. They share one commit, so the size is checked when a message is added: that
- * call fails, and not the whole commit.
+ * Collects the messages that are committed together with a finish or a step. The size limits are checked as each
+ * message is added, so an oversized message fails only the call that adds it, not the whole commit.
  */
 
 import { TooLarge } from "./errors.js";
@@ -30,7 +30,7 @@ export class Batch {
   parts: Part[] = [];
   #bytes = 0;
 
-  /** `owner` names the finish or the step in errors. */
+  /** `owner` describes the finish or the step, for use in error messages. */
   constructor(
     private readonly owner: string,
     private readonly maxMessageBytes: number,

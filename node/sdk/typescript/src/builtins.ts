@@ -1,7 +1,8 @@
 /**
- * Node's own modules and timers, out of the reach of bundlers and test runners.
+ * Loads Node's built-in modules and timers so that bundlers and test runners cannot replace them.
  *
- * An ESM bundle has no `require`, and Node before 20.16 has no `getBuiltinModule`. Fake timers must not stop a connection.
+ * Modules are loaded in two ways, because an ESM bundle has no `require`, and Node before 20.16 has no
+ * `getBuiltinModule`. The real timers are needed because a test's fake timers would stall the connections.
  */
 
 const builtin = (name: string) => process.getBuiltinModule?.(name);
@@ -19,8 +20,8 @@ const timers: typeof import("node:timers") = builtin("node:timers") ?? require("
 const util: typeof import("node:util") = builtin("node:util") ?? require("node:util");
 
 /**
- * Returns the real timer function. The fake timers of Jest, Vitest or Sinon may be installed already; their clock
- * keeps the real functions.
+ * Returns the real timer function, even if Jest, Vitest or Sinon has already installed fake timers. A fake timer
+ * function has a `clock` property that keeps the real functions.
  */
 function real<Owner, Name extends keyof Owner & string>(owner: Owner, name: Name): Owner[Name] {
   return (owner[name] as { clock?: Record<string, Owner[Name]> }).clock?.[`_${name}`] ?? owner[name];

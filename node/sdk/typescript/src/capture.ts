@@ -4,13 +4,13 @@ import { shared } from "./copies.js";
 import { WiberError } from "./errors.js";
 import { decoded, JOB_NAME, type JobOptions, type Message, typeOf } from "./message.js";
 
-/** A job that would have been stored, or a message to the topic `queue`. */
+/** A captured job or message. For a message, `queue` is the topic. */
 export interface Enqueued {
   queue: string;
   name: string | undefined;
-  /** The data as it would arrive. */
+  /** The data as the handler would receive it. */
   data: unknown;
-  /** The options of the call and of the task. `headers` also has those that middleware has added. */
+  /** The options from the call and from the task. `headers` also includes the headers that middleware added. */
   options: Omit<JobOptions, "name">;
 }
 
@@ -36,8 +36,9 @@ export function enqueuedOf({ topic, headers, body, given }: Message): Enqueued {
 }
 
 /**
- * Runs `work`, and returns what the process has enqueued or published meanwhile. Nothing is stored, and any other request
- * to a cluster throws. So the tests of one file must not run concurrently.
+ * Runs `work`, and returns the jobs and messages that the process enqueued or published while `work` ran. Nothing
+ * is stored, and any other request to a cluster throws. The capture affects the whole process, so the tests in a
+ * file must not run concurrently.
  */
 export async function capture(work: () => unknown): Promise<Enqueued[]> {
   if (capturing.messages) throw new WiberError("another capture() is running; await it, and run such tests in turn");

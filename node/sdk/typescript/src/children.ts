@@ -1,4 +1,7 @@
-/** The children of a join. They go to the cluster in pieces and come back in pages, so a million need little memory. */
+/**
+ * The child jobs of a join. They are sent to the cluster in batches and read back in pages, so even a million
+ * children need little memory.
+ */
 
 import { checkSize } from "./batch.js";
 import { ResultMissing, WiberError } from "./errors.js";
@@ -11,10 +14,10 @@ import { PIECE_BYTES } from "./store.js";
 export type ChildSource<Of extends Message = Message> = Iterable<Of> | AsyncIterable<Of>;
 
 interface ChildFacts {
-  /** Its place in the list of the join, from 0. */
+  /** The child's index in the list that was passed to `join`, starting at 0. */
   position: number;
   state: JobStatus;
-  /** `null` if the child was purged or the user may not read it, like `id`. */
+  /** `queue` and `id` are `null` if the child was purged, or if the user lacks permission to read it. */
   queue: string | null;
   id: string | null;
   name: string | null;
@@ -33,14 +36,15 @@ export interface Child<Result = unknown> extends ChildFacts {
 export type ChildFields = ChildFacts & JobFields & { error_cause?: string };
 
 /**
- * Returns a child's fields for the error that its parent throws. That error shows the first line of the child's
- * error as the cause, so `error` is reduced to the line that names the cause.
+ * Prepares a child's fields for the error that is thrown in the parent job. The thrown error shows only the first
+ * line of the child's `error`. So this function replaces `error` with the one line that states the cause.
  */
 function forParent(child: ChildFields): JobFields {
   const advice = "from log format 6 on, a retry of the parent runs this child again";
   if (child.result_missing) return { ...child, result_missing: `${child.result_missing}; ${advice}` };
   if (child.state !== "dead") return child;
-  // `lines` is the fallback for a node that is too old to report `error_cause`. Without an error, use a general text.
+  // Older nodes do not report `error_cause`, so look for the cause in the lines of `error`. If the child has no error,
+  // use a generic text.
   const lines = (child.error || "it has crashed, or was retried or purged").trim().split("\n");
   const named = lines.filter((text) => text.split(":")[0]?.split(".").at(-1) === child.error_kind);
   return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
@@ -52,7 +56,10 @@ export type ReadChildren = (query: {
   limit?: number;
 }) => Promise<{ counts: ChildCounts; children: ChildFields[]; next: number | null; retry_due?: boolean } | null>;
 
-/** The counts of a join's children. `for await` gives each child, in the order of their list. */
+/**
+ * The children of a join, and their counts by state. `for await` yields each child, in the order they were passed
+ * to `join`.
+ */
 export class Children<Result = unknown> implements ChildCounts {
   declare readonly total: number;
   /** The number of children that have not ended. */
@@ -84,9 +91,9 @@ export class Children<Result = unknown> implements ChildCounts {
   }
 
   /**
-   * Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or
-   * `ResultMissing`. If the parent's handler does not catch this error, the parent is dead at once. Retrying the
-   * parent also runs that child again.
+   * Returns the results of all children. At the first child that has no result, throws `JobFailed`, `JobCancelled`,
+   * `JobLost` or `ResultMissing`. If the parent's handler does not catch this error, the parent job is dead at
+   * once. Retrying the parent then also reruns that child.
    */
   async results(): Promise<Result[]> {
     const results: Result[] = [];
@@ -112,7 +119,7 @@ export class Children<Result = unknown> implements ChildCounts {
   }
 }
 
-/** @internal Splits children into batches that a node takes. Only the last one can be empty. */
+/** @internal Splits the children into batches that fit a node's limits. Only the last batch can be empty. */
 export async function* piecesOf(
   source: ChildSource,
   maxMessageBytes: number,

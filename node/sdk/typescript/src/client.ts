@@ -13,20 +13,26 @@ import { type SubscribeOptions, Subscription } from "./subscription.js";
 
 /** @internal */
 export const VARIABLES = ["WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE"];
-/** @internal While a test has an exclusive cluster, every client uses that one. */
+/** @internal The exclusive cluster of a test. While it is set, every client uses it instead of its own addresses. */
 export const standIn = shared<{ cluster?: Cluster }>("standIn", {});
 const DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103";
 
 export interface ClientOptions {
-  /** Some nodes, as `host:port`, in a list or with commas. The default is `WIBER_ADDR`, or else those of `wiber up`. */
+  /**
+   * The `host:port` addresses of one or more nodes, as an array or a comma-separated string. The default is
+   * `WIBER_ADDR`, or else the addresses that `wiber up` listens on.
+   */
   addresses?: string | string[];
-  /** The file of the cluster's CA, its bytes, `true` for the system's, or options for `tls.connect`. The default is `WIBER_TLS_CA`. */
+  /**
+   * Enables TLS. Pass the path of the cluster's CA certificate, the certificate's bytes, `true` to use the system's
+   * CAs, or options for `tls.connect`. The default is `WIBER_TLS_CA`.
+   */
   tls?: boolean | string | object;
   /** The default is `WIBER_USER`. */
   user?: string;
   /** The default is the content of `WIBER_PASSWORD_FILE`, or else `WIBER_PASSWORD`. */
   password?: string;
-  /** For how long a request tries the nodes. The default is 10 seconds. */
+  /** How long a request keeps retrying at the nodes before it fails. The default is 10 seconds. */
   timeoutMs?: number;
 }
 
@@ -34,7 +40,7 @@ export interface ClientOptions {
 export interface Published {
   id: string;
   offset: number | undefined;
-  /** Present for a job that `Client.batch` has left out. The id is then that of the job that was kept. */
+  /** Set if `Client.batch` skipped this job as a duplicate. `id` is then the id of the existing job. */
   duplicate?: true;
 }
 
@@ -44,14 +50,17 @@ function addressOf(text: string): string {
   throw new RangeError(`an address is host:port, such as 127.0.0.1:9101, not "${text}"`);
 }
 
-/** Warns the reader of a whole topic in which version 0.2.0 has stored all results of a queue. */
+/**
+ * Logs a warning if `topic` looks like `results.<queue>`. Version 0.2.0 stored all results of a queue in that
+ * topic, but from log format 5 on, results no longer go there.
+ */
 function warnOfResults(topic: string): void {
   if (!String(topic).startsWith("results.")) return;
   const advice = "await each result by its job's id, or let the handler publish it to another topic";
   log.warnOnce(`if ${topic} belongs to a queue, it lacks the results of its jobs from log format 5 on; ${advice}`);
 }
 
-/** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
+/** A client for one cluster. It connects on first use. An idle client does not keep the process alive. */
 export class Client {
   readonly #own: Cluster;
 
@@ -80,9 +89,9 @@ export class Client {
   }
 
   /**
-   * Stores up to 1,000 messages or jobs, of any topics: all or none. A duplicate makes the cluster refuse the whole
-   * batch. The exception is a duplicate job with `unique`, `priority` or `maxDeliveries`: it is left out, and the
-   * others are stored.
+   * Atomically stores up to 1,000 messages or jobs, which can belong to different topics. If one of them is a
+   * duplicate, the cluster refuses the whole batch. The exception is a duplicate job with `unique`, `priority` or
+   * `maxDeliveries`: the cluster skips that job and stores the others.
    */
   async batch(messages: Message[]): Promise<Published[]> {
     if (messages.length === 0) return [];
@@ -95,8 +104,9 @@ export class Client {
   }
 
   /**
-   * Returns up to `limit` records from the offset `start` on, or else the newest. A page of large records may have
-   * fewer. To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
+   * Returns up to `limit` records, starting at the offset `start`. Without `start`, returns the newest records. A
+   * page can be shorter than `limit` if the records are large. To page backwards, pass the `offset` of a page's
+   * first record as `before`, and repeat until a page is empty.
    */
   async read<Data = unknown>(
     topic: string,

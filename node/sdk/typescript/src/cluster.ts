@@ -1,13 +1,13 @@
 /**
- * Connects to the nodes of one cluster, and of no other, and retries a command until it gets a definite answer.
+ * Connects to the nodes of one cluster, and retries each command until it gets a definite answer.
  *
- * A node of another cluster can take the address of a stopped node. But after a restore, the same addresses rightly
- * lead to a new cluster. So the client changes its cluster only if a majority of the addresses, or of the last
- * known members, leads to the new one.
+ * The client must not drift to another cluster by accident, such as when a foreign node reuses the address of a
+ * stopped node. After a restore, however, the same addresses correctly lead to a new cluster. So the client
+ * switches only if the new cluster answers at a majority of the addresses, or of the last known members.
  *
- * A frozen node may execute its copy of a command long after another node has executed the retry. So a connection
- * on which a change got no answer counts as *lost*. Before the next change, the client *revokes* it: the cluster
- * then refuses all commands from that connection.
+ * A frozen node can execute a command long after another node has executed the retry. So if a command that changes
+ * state gets no answer, its connection counts as *lost*. Before sending the next change, the client *revokes* the
+ * lost connection: the cluster then refuses all commands from that connection.
  */
 
 import type { Access } from "./access.js";
@@ -24,11 +24,11 @@ const REFRESH_MS = 5_000;
 /** A worker ends after its login has been denied for this long. A shorter denial can be part of a password change. */
 export const DENIED_MS = 30_000;
 /**
- * A worker ends if, for this long, only a different cluster has answered. It waits so long because the nodes of a
- * restored cluster may still be starting.
+ * A worker ends if only nodes of a different cluster have answered for this long. The limit is generous because the
+ * nodes of a restored cluster can take time to start.
  */
 const STRANDED_MS = 300_000;
-/** The interval at which a producer that sends jobs by `PUBLISH` checks that its queue still exists. */
+/** How often a producer checks that its queue still exists, if it sends jobs with `PUBLISH`. */
 const TRUST_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
@@ -41,7 +41,10 @@ export function needsUpgrade(what: string): Refused {
   return new Refused(`needs_upgrade: ${what} needs log format 5; upgrade all nodes, and run \`wiber switch-format\``);
 }
 
-/** Returns the addresses that a removed node names in its refusal. */
+/**
+ * Returns the member addresses listed in `error`. A node that was removed from the cluster lists them when it
+ * refuses a client.
+ */
 function referred(error: unknown): string[] {
   return /; last known members: ([^\s;]+)/.exec(String(error))?.[1]?.split(",") ?? [];
 }
@@ -57,8 +60,9 @@ export interface Asking {
   /** The number of final lines. */
   count?: number;
   /**
-   * Whether the commands change something. An attempt without an answer may then still take effect, unless a
-   * refusal in `final` rules that out.
+   * Whether the commands change state. If so, an unanswered attempt could still take effect, and a request that
+   * then fails throws `OutcomeUnknown`. A refusal whose code is listed in `final` rules out such an effect, and is
+   * thrown as it is.
    */
   changes?: boolean;
   final?: string[];
@@ -66,16 +70,16 @@ export interface Asking {
   needs?: (string | undefined)[];
   /** Whether the commands add jobs to the queues in `needs`. A deleted queue is then declared again. */
   stores?: boolean;
-  /** The commands change nothing, although other commands with their verb do. */
+  /** Treats the commands as reads, so that a failure does not revoke the connection. */
   reads?: boolean;
-  /** A node's failure with this text throws `Unavailable` at once. */
+  /** If a node fails with an error that contains this text, the request throws `Unavailable` instead of retrying. */
   failsAt?: string;
   /**
-   * Returns the request for a cluster before log format 5. If there is no such form, the request fails on that
-   * cluster.
+   * Builds the equivalent request for a cluster before log format 5. If it returns `undefined`, the request fails
+   * on such a cluster.
    */
   older?: () => Request | undefined;
-  /** The id of the only cluster that may get the commands. */
+  /** If set, the commands are sent only to the cluster with this id. The request fails if that cluster was replaced. */
   cluster?: string;
   /** Once this latch is set, a failed attempt is not retried, and its `NodeFailed` is thrown. */
   until?: Latch;
@@ -85,20 +89,26 @@ export type Asker = Pick<Cluster, "ask" | "hasRecords">;
 
 export class Cluster {
   id = "";
-  /** The user and the given addresses. Clients that share them can send each other's jobs. */
+  /**
+   * The user name and the configured addresses. A step can commit jobs from another client's queue only if both
+   * clients have the same identity.
+   */
   readonly identity: string;
   readonly subscriptions = new Set<{ close(): void }>();
   readonly declarations = new Declarations(this);
-  /** The given addresses, and those of further members that have answered. `#next` is the one in use. */
+  /**
+   * The configured addresses, plus the addresses of other members that have answered. `#next` is the address in
+   * use.
+   */
   #addresses: string[];
   #next: string;
-  /** The address that has failed last. Other nodes may still take it for the leader. */
+  /** The address of the node that failed most recently. Other nodes can still report that node as the leader. */
   #avoided = "";
   #hasMajority = false;
   #members: string[] = [];
   /**
-   * The start and the latest moment of the period in which only a different cluster has answered. Cleared when the
-   * client's own cluster answers.
+   * When a different cluster first answered, and when it last answered. Cleared as soon as the client's own cluster
+   * answers.
    */
   #strandedMs: [number, number] | undefined;
   readonly #connections = new Set<Connection>();
@@ -107,8 +117,8 @@ export class Cluster {
   #census: Promise<void> | undefined;
   readonly #access: Access;
   /**
-   * The names of the connections on which a change got no answer. There are few, because they are revoked before
-   * the next change.
+   * The names of the lost connections: each has sent a change that got no answer. The set stays small, because
+   * these connections are revoked before the next change.
    */
   readonly #lost = new Set<string>();
 
@@ -123,19 +133,22 @@ export class Cluster {
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }
 
-  /** Whether the cluster was before log format 5 when it was last asked. */
+  /** Whether the cluster's log format was older than 5 at the last check. */
   get isOlder(): boolean {
     return this.#link?.hasRecords === false;
   }
 
-  /** Whether, for a long time, only a different cluster has answered, and the client may not switch to it. */
+  /**
+   * Whether only a different cluster has answered for `STRANDED_MS`, without the majority that would let the client
+   * switch to that cluster.
+   */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
   }
 
   /**
-   * Returns a view whose requests give up when `until` is set, so that they do not keep a stopped worker's process
-   * alive.
+   * Returns a wrapper around this cluster whose requests stop retrying once `until` is set. Otherwise the retries
+   * would keep a stopped worker's process alive.
    */
   until(until: Latch | undefined): Asker {
     return {
@@ -145,8 +158,8 @@ export class Cluster {
   }
 
   /**
-   * Returns whether the cluster keeps the details of each job. Unless `asksAgain` is set, `false` may come from a
-   * cache and be some seconds old.
+   * Returns whether the cluster stores the details of each job, as it does from log format 5 on. A `false` result
+   * can be cached and a few seconds old, unless `asksAgain` is set.
    */
   async hasRecords(asksAgain = false, until?: Latch): Promise<boolean> {
     if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
@@ -159,8 +172,8 @@ export class Cluster {
   }
 
   /**
-   * Sends commands that are safe to repeat. If `commands` is a function, it is called with the id of the cluster
-   * that gets them.
+   * Sends commands and retries them after a node failure, so they must be safe to repeat. If `commands` is a
+   * function, it is called with the id of the receiving cluster.
    */
   async ask(commands: Commands | ((cluster: string) => string), asking: Asking = {}): Promise<Answer> {
     refuseWhileCapturing();
@@ -208,7 +221,10 @@ export class Cluster {
     }
   }
 
-  /** Declares the queues that a request needs, and returns the shared connection. Usually both are ready. */
+  /**
+   * Declares the queues that a request needs, and returns the shared connection. Usually the queues are already
+   * declared and the connection is open, so no promise is needed.
+   */
   #linkFor({ needs = [], stores, until }: Asking): Connection | Promise<Connection> {
     const trustMs = stores && this.isOlder ? TRUST_MS : undefined;
     const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs, until));
@@ -224,7 +240,10 @@ export class Cluster {
     return prepare();
   }
 
-  /** Marks the connection for revocation if the change that has failed on it may still take effect. */
+  /**
+   * Marks `connection` as lost if `error` shows that the failed change could still take effect. The connection is
+   * then revoked before the next change.
+   */
   noteFailure(connection: Connection, error: unknown): void {
     if (error instanceof NodeFailed && error.mayBeDone && connection.name) this.#lost.add(connection.name);
   }
@@ -239,8 +258,8 @@ export class Cluster {
       try {
         await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
-        // Throw a new failure that does not say "may be done". Only the `REVOKE` was sent, so the caller's own change
-        // cannot take effect.
+        // Throw a new `NodeFailed` without the `mayBeDone` flag. Only `REVOKE` has been sent so far, so the caller's
+        // own change cannot have taken effect.
         throw error instanceof NodeFailed ? new NodeFailed(error.message) : error;
       } finally {
         via.revoking = undefined;
@@ -264,7 +283,10 @@ export class Cluster {
     }
   }
 
-  /** Throws unless another attempt may follow. After each round of the nodes, pauses a little longer. */
+  /**
+   * Throws if the request must not be retried. Otherwise pauses before the next attempt. The pause grows after each
+   * full round through the nodes.
+   */
   async #pause(attempts: Attempts, error: unknown, until = new Latch()): Promise<void> {
     if (!(error instanceof NodeFailed) || until.isSet) throw error;
     attempts.reasons = (attempts.reasons ?? new Set<string>()).add(error.message);
@@ -284,8 +306,8 @@ export class Cluster {
   }
 
   /**
-   * Connects to `address`. With `prefersLeader`, moves on to the leader if its address is among the given ones,
-   * because a follower serves jobs a third slower.
+   * Connects to `address`. With `prefersLeader`, reconnects to the leader if the leader's address is one of the
+   * configured addresses, because a follower serves jobs a third slower.
    */
   async #openAt(address: string, asksFormat: boolean, prefersLeader: boolean): Promise<Connection> {
     let leader: string | null | undefined;
@@ -305,7 +327,8 @@ export class Cluster {
       connection?.close();
       await this.#learn(referred(error));
       this.avoid(address);
-      // Ask all nodes. If none of them accepts this client, this call throws `Denied`.
+      // This node refused the client, so ask all nodes. `#countVotes` throws `Denied` if none of them accepts the
+      // client.
       if (error instanceof Refused) await this.#countVotes();
       throw new NodeFailed((error as Error).message);
     }
@@ -326,8 +349,8 @@ export class Cluster {
   }
 
   /**
-   * Like `open`, and also learns the other members, which a client that only waits for results needs for a
-   * failover.
+   * Like `open`, but also discovers the other members. A client that only waits for results would otherwise not
+   * know where to fail over.
    */
   async openForWaits(): Promise<Connection> {
     await this.#sharedLink();
@@ -378,7 +401,7 @@ export class Cluster {
     }
   }
 
-  /** Adds those of `addresses` that lead to this cluster. */
+  /** Adds each of `addresses` to the known addresses if its node belongs to this cluster. */
   async #learn(addresses: string[]): Promise<void> {
     const learn = async (address: string) => {
       const vote = await this.#vote(address);
@@ -427,9 +450,9 @@ export class Cluster {
       );
     const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
     if (this.id) {
-      // Also switch if a majority of the last known members leads to one new cluster. The vote above counts all
-      // addresses, including those of former members, which never answer and could prevent the switch to a restored
-      // cluster.
+      // Also switch if a majority of the last known members now belongs to one new cluster. The vote above requires a
+      // majority of all known addresses. Those include former members, which never answer and so could block the switch
+      // to a restored cluster.
       const moved = votes.filter((vote) => this.#members.includes(vote.address));
       if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
       return;

@@ -1,6 +1,7 @@
 /**
- * Jobs on a cluster before log format 5, whose nodes know only offsets. There a job is a published message, its result is
- * a record of `results.<queue>`, a wait polls, and all queues share the names of schedules.
+ * Job support for clusters before log format 5, whose nodes identify jobs only by offset. On such a cluster, a job
+ * is a published message, and its result is a record in `results.<queue>`. Waits poll, and all queues share one
+ * namespace for schedules.
  */
 
 import { performance } from "./builtins.js";
@@ -19,7 +20,10 @@ const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
 /** Limits how many waits of one client poll at once, so that thousands of them do not delay its other requests. */
 const turns = new WeakMap<Cluster, Places>();
 
-/** Returns `first` and a `PUBLISH` for each message, or nothing if a job has options that need format 5. */
+/**
+ * Builds a request from the command `first`, followed by one `PUBLISH` per message. Returns `undefined` if a job
+ * has options that need log format 5.
+ */
 export function published(first: string, messages: Message[], ids: string[] = []): Request | undefined {
   if (messages.some((of) => of.terms !== "")) return undefined;
   const parts = messages.map((of, at) => of.encode(ids[at] ?? of.id, true));
@@ -27,13 +31,13 @@ export function published(first: string, messages: Message[], ids: string[] = []
 }
 
 /**
- * Ends a job, and stores its result as a further message. A result that cannot be stored must not make the job run
- * again.
+ * Ends a job, and stores its result as an extra message in the same commit. If the result cannot be stored, the job
+ * must still end instead of running again.
  */
 export class Finish {
   #result: Message | undefined;
 
-  /** If `result` is a text, it says why the handler's value cannot be sent. */
+  /** A string `result` is an error message that explains why the handler's value cannot be sent. */
   constructor(
     private readonly job: Fields,
     result: Encoded | string | undefined,
@@ -61,7 +65,10 @@ export class Finish {
     return published(messages.length > 0 ? `BATCH ${messages.length} --ack ${job}` : `ACK ${job}`, messages);
   }
 
-  /** Gives up the result if it may be the cause of a refusal. Returns whether it has done so. */
+  /**
+   * Drops the result if it could have caused the refusal `error`, so that the finish can be retried. Returns
+   * whether the result was dropped.
+   */
   dropsResult(error: Error): boolean {
     const result = this.#result;
     if (!result) return false;
@@ -74,8 +81,9 @@ export class Finish {
 }
 
 /**
- * Returns the older form of a `FAIL`. Sends only the start of the error, because a JavaScript stack has its cause
- * there, and the cluster would keep only the last 1,024 bytes.
+ * Returns the `NACK` or `REJECT` command that replaces `FAIL` on an older cluster. Sends only the start of the
+ * error text. A JavaScript stack begins with the cause, and the cluster would keep only the last 1,024 bytes of a
+ * longer text.
  */
 export function failure({ topic, receipt }: Fields, text: string, rejects: boolean, delay?: number): Request {
   const error = escaped(Buffer.from(text).subarray(0, 1_020).toString(), "an error");
@@ -99,7 +107,10 @@ export async function look(cluster: Cluster, job: JobRef): Promise<Partial<Liste
   }
 }
 
-/** Returns the job's details when the job has ended, or nothing when the cluster has switched to format 5. */
+/**
+ * Polls until the job has ended, and returns its details. Returns `undefined` if the cluster switches to log format
+ * 5 first.
+ */
 export function poll(
   cluster: Cluster,
   job: JobRef,
@@ -195,14 +206,20 @@ export async function scheduleOwner(cluster: Asker, name: string): Promise<strin
   }
 }
 
-/** Returns the options that assign a schedule to a queue. Throws if another queue has a schedule of that name. */
+/**
+ * Returns the options that assign a schedule to a queue. Throws if another queue already has a schedule with this
+ * name, because an older cluster has one namespace for all schedules.
+ */
 export async function scheduleTarget(cluster: Asker, queue: string, name: string, jobName?: string): Promise<object> {
   const owner = (await scheduleOwner(cluster, name)) ?? queue;
   if (owner !== queue) throw needsUpgrade(`${owner} has a schedule ${name}, so choose another name. Using it twice`);
   return { topic: queue, header: jobName && `job-name=${jobName}` };
 }
 
-/** Selects the schedules of a queue from those of the cluster, and adds the keys that older nodes lack. */
+/**
+ * Filters the cluster's schedules down to those of `queue`, and fills in defaults for the fields that older nodes
+ * do not report.
+ */
 export function schedulesOf(queue: string, all: { topic: string; headers: Record<string, string> }[]): object[] {
   const lacking = { paused: false, declared: false, abandoned: false, runs: [] };
   return all

@@ -9,12 +9,18 @@ import { openPlain } from "./login.js";
 import type { Commands, Fields } from "./message.js";
 import { Latch } from "./time.js";
 
-/** Silence is counted in ticks and not by the clock, so that a blocked event loop is not blamed on the node. */
+/**
+ * A node's silence is measured in timer ticks instead of elapsed time. Ticks do not fire while this process's event
+ * loop is blocked, so a blocked loop does not make the node look unresponsive.
+ */
 const TICK_MS = 250;
 export const PATIENT_TICKS = 8;
 const BYTES_PER_TICK = 25_000;
 const MAX_LINE_LENGTH = 32 << 20;
-/** The commands of one tick leave in one write. They are joined to texts of about this length. */
+/**
+ * Commands from the same event-loop tick are sent in one write. They are concatenated into strings of about this
+ * length.
+ */
 const WRITE_LENGTH = 1 << 16;
 const HINTS: Record<string, string> = {
   unknown: "the node does not know this command; upgrade the cluster",
@@ -24,7 +30,7 @@ const HINTS: Record<string, string> = {
   key_mismatch: "the key's value has this offset",
 };
 
-/** This node has not served a command, but another one may. */
+/** One node failed to serve a command. A retry at another node can still succeed. */
 export class NodeFailed extends Error {
   constructor(
     text: string,
@@ -36,7 +42,7 @@ export class NodeFailed extends Error {
 
 shareClasses({ NodeFailed });
 
-/** The final lines of some commands, and the records before them. */
+/** The answer to a request: the final line of each command, and the records that preceded those lines. */
 export class Answer {
   readonly lines: string[] = [];
   readonly records: Fields[] = [];
@@ -64,7 +70,7 @@ function isSuccess(text: string): boolean {
   return text.startsWith("OK ") || text.startsWith("PONG");
 }
 
-/** Returns the error for an answer of which some line is no success. */
+/** Returns the error for an answer that contains at least one failure line. */
 function failureOf(address: string, { lines }: Answer): Error {
   const cause = lines.find((text) => !isSuccess(text) && !text.startsWith("ERR batch_refused"));
   if (cause === undefined) {
@@ -81,10 +87,13 @@ function failureOf(address: string, { lines }: Answer): Error {
   return new NodeFailed(`${address}: ${cause.slice(0, 200)}`, true);
 }
 
-/** Commands that wait for their answer, in a linked list. */
+/** A request that is waiting for its answer. The waiting requests form a linked list. */
 interface Waiting {
   count: number;
-  /** The size of the commands. For short texts, this is the number of characters, which is much cheaper to count. */
+  /**
+   * The size of the commands in bytes. For short strings, the character count is used instead, because it is much
+   * cheaper to compute.
+   */
   bytes: number;
   answer: Answer;
   resolve: ((answer: Answer) => void) | undefined;
@@ -97,7 +106,7 @@ export interface Credentials {
   login: string;
 }
 
-/** Returns a socket, which may still be connecting, and the login to send on it. */
+/** Returns a socket and the login command to send on it. The socket can still be connecting. */
 async function connect(address: string, access: Credentials): Promise<[Socket, string]> {
   const at = address.lastIndexOf(":");
   const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
@@ -113,16 +122,19 @@ async function connect(address: string, access: Credentials): Promise<[Socket, s
 export class Connection {
   cluster = "";
   /**
-   * The name under which this connection can be revoked, so that the cluster refuses its changes. Older nodes
-   * accept no name.
+   * The name that identifies this connection in a `REVOKE`, which makes the cluster refuse the connection's
+   * changes. Empty on older nodes, which do not support names.
    */
   name = "";
-  /** The revocation of the lost connections, which all calls that wait here share. */
+  /**
+   * The `REVOKE` request in progress on this connection, if any. All calls that need the lost connections revoked
+   * await this one promise.
+   */
   revoking: Promise<void> | undefined;
   members: string[] = [];
   /** Whether the cluster keeps the details of each job, as it does from log format 5 on. `askFormat` sets it. */
   hasRecords = false;
-  /** Whether a waiting command keeps the process alive. Nothing else of a connection does. */
+  /** Whether an unanswered command keeps the process alive. An idle connection never keeps the process alive. */
   keepsProcess = true;
   /**
    * Receives the lines of a subscription or a membership. The socket is not read while a returned promise is
@@ -130,7 +142,10 @@ export class Connection {
    */
   onPush: ((text: string) => Promise<void> | undefined) | undefined;
   closesWhenSilent = true;
-  /** Whether the connection gets no further commands. It is then closed once the earlier ones are answered. */
+  /**
+   * Whether the connection is retired: no new commands are sent on it, and it closes once the pending commands are
+   * answered.
+   */
   isRetired = false;
   silentTicks = 0;
   readonly closed = new Latch();
@@ -168,7 +183,7 @@ export class Connection {
     await this.ask(login).catch((error: Error) => {
       if (codeOf(error) === "unknown") throw new Denied("unauthorized: this node has no users");
       if (!/\b(AUTH|auth)\b/.test(error.message.replace(this.address, ""))) throw error;
-      // Replace the error, because the server's answer quotes the login.
+      // Throw a different error, because the server's answer quotes the login command, which contains the password.
       throw new NodeFailed(`${this.address}: the answer is not that of a node; is this the client port?`);
     });
   }
@@ -182,7 +197,7 @@ export class Connection {
     this.hasRecords = Number((await this.askIfKnown("FORMAT\n"))?.word(2)) >= 5;
   }
 
-  /** Returns nothing if the node is too old for the command. */
+  /** Like `ask`, but returns `undefined` if the node is too old to know the command. */
   async askIfKnown(command: string): Promise<Answer | undefined> {
     try {
       return await this.ask(command);
@@ -198,7 +213,7 @@ export class Connection {
     this.members = members.map((member) => member.slice(member.indexOf("=") + 1));
   }
 
-  /** Sends commands that get `count` final lines. Throws the first of them that is no success. */
+  /** Sends commands, and waits for `count` final lines. Throws an error for the first line that reports a failure. */
   ask(commands: Commands, count = 1): Promise<Answer> {
     return new Promise((resolve, reject) => this.send(commands, count, resolve, reject));
   }
@@ -239,7 +254,10 @@ export class Connection {
     this.#unwritten = "";
   }
 
-  /** Sends a command whose answer does not matter. Resolves when it has left the process, or the connection has ended. */
+  /**
+   * Sends a command and ignores its answer. Resolves once the command has been written to the socket, or the
+   * connection has closed.
+   */
   tell(command: string): Promise<void> {
     if (this.#failure) return Promise.resolve();
     this.send(command);
@@ -296,11 +314,12 @@ export class Connection {
       first.answer.records.push(JSON.parse(text.slice(7)));
     } else {
       const count = first.answer.lines.push(text);
-      // Expect no further lines if the node has refused the first line of a batch, because it then ends the connection.
+      // Wait until all final lines have arrived, unless the node has refused the first line of a batch. The node then
+      // closes the connection, so no more lines follow.
       if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
       this.#first = first.next;
-      // Unlink the request. Once it is in V8's old heap, it would keep all later requests alive until a full
-      // collection.
+      // Unlink the answered request. If V8 has moved it to the old generation, its `next` pointer would keep all later
+      // requests alive until a full garbage collection.
       first.next = undefined;
       if (!this.#first) {
         this.#last = undefined;

@@ -8,13 +8,14 @@ import type { Connection } from "./connection.js";
 import { GROUP, line } from "./line.js";
 
 /**
- * The minimum time between two confirmations. More frequent ones are unnecessary: for 5 ms after a confirmation,
- * the node treats further jobs as confirmed.
+ * The minimum time between two confirmations. Confirming more often is unnecessary, because the node treats any job
+ * that it delivers within 5 ms of a confirmation as confirmed.
  */
 const CONFIRMED_MS = 4;
 /**
- * A worker that has not run for this long counts as stalled. A healthy worker runs at least twice a second, for its
- * pings. The limit is below the 2 s or more after which the node takes back a job that has not reached its worker.
+ * A worker counts as stalled if its event loop has not run for this long. A healthy worker's loop runs at least
+ * twice a second, to send pings. The node waits at least 2 s before it takes back an unconfirmed job, and this
+ * limit is shorter than that.
  */
 export const STALL_MS = 1_500;
 
@@ -25,8 +26,8 @@ export function moment(): Moment {
 }
 
 /**
- * Returns the milliseconds since a moment. Takes the larger of the monotonic and the wall-clock time, because only
- * the wall clock runs while the machine is suspended.
+ * Returns the milliseconds since a moment. Uses the larger of the monotonic and the wall-clock difference, because
+ * the monotonic clock stops while the machine is suspended.
  */
 export function ageMs([monotonicMs, dateMs]: Moment): number {
   return Math.max(performance.now() - monotonicMs, Date.now() - dateMs);
@@ -43,8 +44,8 @@ export class Contact {
   ) {}
 
   /**
-   * Confirms the received jobs to the node. Await it before a handler can block the event loop. An older node
-   * refuses the command, which does no harm.
+   * Tells the node that the delivered jobs have arrived. Await the result before starting a handler, because the
+   * handler could block the event loop. Older nodes refuse the command, which is harmless.
    */
   confirm(): Promise<void> | undefined {
     const nowMs = performance.now();
@@ -53,7 +54,10 @@ export class Contact {
     return this.connection.tell(line(["TAKEN", this.queue, GROUP]));
   }
 
-  /** Returns whether the worker has just been frozen or blocked, so that a job may have gone to another worker. */
+  /**
+   * Returns whether the worker was recently frozen or blocked. If so, the cluster could have reassigned a delivered
+   * job to another worker.
+   */
   hasStalled(): boolean {
     const nowMs = performance.now();
     if (ageMs(this.#ran) > STALL_MS) this.#doubtsUntilMs = nowMs + STALL_MS;

@@ -1,4 +1,7 @@
-/** Gives each attempt a context of its own, and reports to Sentry. Its SDK registers itself globally. */
+/**
+ * Runs each attempt in its own async context, and reports errors to Sentry. Sentry's SDK is found through the
+ * global that it registers.
+ */
 
 import { hooks } from "./builtins.js";
 
@@ -19,8 +22,8 @@ type Carrier = { version: string } & Record<string, { acs?: Sentry }>;
 
 const FLUSH_MS = 2_000;
 /**
- * The async context in which the library was loaded. Jobs start from it, because a worker may be created in the
- * context of a request.
+ * The async context that was current when the library was loaded. Each job's context derives from this root. The
+ * worker's own context is unsuitable, because a worker can be created inside a request.
  */
 const root = new hooks.AsyncResource("wiber");
 // Mark the resource as destroyed, so that Jest does not list it as an open handle. It stays usable.
@@ -33,8 +36,8 @@ function sentry(): Sentry | undefined {
 }
 
 /**
- * Runs `work` in a new context, so that what it sets with `AsyncLocalStorage.enterWith` or `Sentry.setUser` does
- * not leak into other jobs.
+ * Runs `work` in a new async context. Values that `work` sets with `AsyncLocalStorage.enterWith` or
+ * `Sentry.setUser` then do not leak into other jobs.
  */
 export function inFreshContext<T>(work: () => T): T {
   const resource = root.runInAsyncScope(newResource);
@@ -42,7 +45,10 @@ export function inFreshContext<T>(work: () => T): T {
   return resource.runInAsyncScope(tracker ? () => tracker.withIsolationScope(work) : work);
 }
 
-/** Does what `Sentry.suppressTracing` does, if the program has started Sentry. */
+/**
+ * Runs `work` without Sentry spans, like `Sentry.suppressTracing`. If the program has not started Sentry, just runs
+ * `work`.
+ */
 export function withoutSentrySpans<T>(work: () => T): T {
   const tracker = sentry();
   if (!tracker) return work();

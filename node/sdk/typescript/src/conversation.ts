@@ -4,8 +4,8 @@ const MAX_NAME_BYTES = 244;
 const MAX_TOPIC_BYTES = 249;
 
 /**
- * Percent-encodes every byte of a text. The results sort in the order of the UTF-8 bytes, whereas JavaScript
- * strings sort by UTF-16 code units.
+ * Percent-encodes every byte of a string. The encoded strings sort in UTF-8 byte order. The original strings would
+ * sort by UTF-16 code units, which can give a different order.
  */
 const encoded = (text: string) =>
   Array.from(new TextEncoder().encode(text), (byte) => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`).join("");

@@ -1,13 +1,22 @@
-/** Makes the copies of the library in one process act as one. Bundlers, monorepos and reloads make such copies. */
+/**
+ * Shares state and classes among all copies of the library in one process. Bundlers, monorepos and hot reloads can
+ * each load more than one copy.
+ */
 
-/** Returns the one value of this name in the process. A value whose shape changes needs a new name. */
+/**
+ * Returns the process-wide value called `name`, and sets it to `initial` on first use. If you change a value's
+ * shape, give it a new name, because other library versions share the old value.
+ */
 export function shared<T>(name: string, initial: T): T {
   const key = Symbol.for(`wiber.${name}`);
   if (!(key in globalThis)) Object.defineProperty(globalThis, key, { value: initial, configurable: true });
   return Reflect.get(globalThis, key);
 }
 
-/** Lets `instanceof` accept the instances of each copy's classes, and gives the classes names that survive minifying. */
+/**
+ * Makes `instanceof` accept instances created by any copy of the library. Also sets each class's `name`, so that
+ * the name survives minification.
+ */
 export function shareClasses(classes: Record<string, { prototype: object }>): void {
   for (const [name, type] of Object.entries(classes)) {
     const mark = Symbol.for(`wiber.class.${name}`);

@@ -45,7 +45,10 @@ export async function reportDeath(shift: Shift, job: Job, thrown: unknown): Prom
   if (late.isSet) log.error(`the onDead hooks of ${title} have not ended in time, so the worker goes on`);
 }
 
-/** Reports the jobs that have died without an answer, until the worker stops. */
+/**
+ * Polls for jobs that are dead because their worker never answered, and reports each of them. Runs until this
+ * worker stops.
+ */
 export async function reportCrashes(shift: Shift, queue: string): Promise<void> {
   const { stopping } = shift;
   const cluster = shift.cluster.until(stopping);
@@ -66,14 +69,14 @@ export async function reportCrashes(shift: Shift, queue: string): Promise<void> 
 
 async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise<Crashed | null> {
   await learnLimit(shift, cluster, queue);
-  // Send `CRASHED` as a read, so that a failure does not revoke the connection. It does no harm if the offer of a
-  // crashed job is lost or made twice.
+  // Send `CRASHED` as a read, so that a failure does not revoke the connection. This is safe, because it does no harm
+  // if the cluster's offer of a crashed job is lost or repeated.
   return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 
 /**
- * Reads the queue's limit of attempts. Needed before log format 5, where a node may be too old to mark a job's last
- * attempt.
+ * Reads the queue's maximum number of attempts. Before log format 5, some nodes do not mark a job's last attempt,
+ * so the worker needs the maximum to recognise that attempt.
  */
 export async function learnLimit(shift: Shift, cluster: Asker, name: string): Promise<void> {
   const listed = (await cluster.hasRecords()) ? undefined : await cluster.ask(line(["QUEUES"], { name }));

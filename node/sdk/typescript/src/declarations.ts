@@ -38,9 +38,11 @@ export class Declarations {
   }
 
   /**
-   * Declares a queue, or returns `undefined` if it is declared already. With `trustMs`, also checks that the queue
-   * still exists, unless the last check is more recent than that. A `PUBLISH` needs this check, because on a
-   * deleted queue it would create a plain topic that keeps done jobs.
+   * Declares a queue. Returns `undefined` if the queue is already declared and there is nothing to wait for.
+   *
+   * With `trustMs`, also checks that the queue still exists if the last check is at least `trustMs` old. `PUBLISH`
+   * needs this check: if the queue was deleted, `PUBLISH` would create a plain topic, which never deletes done
+   * jobs.
    */
   ensure(declaration: string, trustMs?: number, until?: Latch): Promise<void> | undefined {
     const known = this.#known.get(declaration);
@@ -53,8 +55,8 @@ export class Declarations {
         await (known ? this.#check(cluster, declaration, known) : this.#send(cluster, declaration));
       } catch (error) {
         if (!known) this.#known.delete(declaration);
-        // If this worker has stopped, throw `NodeFailed`, so that the other requests that share this declaration try
-        // again.
+        // Other requests can be waiting for this same declaration. If it failed because this worker has stopped, throw
+        // `NodeFailed`, so that those requests retry.
         throw until?.isSet ? new NodeFailed(`a stopped worker has not declared its queue: ${error}`) : error;
       } finally {
         declared.pending = undefined;
@@ -66,8 +68,9 @@ export class Declarations {
   }
 
   /**
-   * Returns the declaration for requests that only read: it creates a missing queue, and changes no setting. If the
-   * full declaration was already sent, returns that one, so that nothing is sent again.
+   * Returns the declaration for read-only requests, which creates the queue if it is missing but changes no
+   * settings. If the full declaration has already been sent, returns the full declaration instead, so that the
+   * client sends no second declaration.
    */
   forReader(declaration: string): string {
     return this.has(declaration) ? declaration : declaration.trimEnd() + READER;
@@ -113,8 +116,8 @@ export class Declarations {
       declared.checkedMs = performance.now();
     } catch (error) {
       if (!(error instanceof Denied)) throw error;
-      // Only warn, because the queue may still exist. `QUEUES` does not list a queue to which this user may only
-      // publish.
+      // Log a warning instead of throwing, because the queue could still exist. `QUEUES` omits a queue if the user has
+      // only the permission to publish to it.
       log.warn(`the queue ${queueOf(declaration)} was deleted or changed, and cannot be declared: ${error.message}`);
       declared.checkedMs = Number.POSITIVE_INFINITY;
     }

@@ -1,10 +1,13 @@
-/** Turns what a handler has thrown into text. The objects that an error refers to stay out: they can hold secrets. */
+/**
+ * Converts a value that a handler has thrown into text. Omits the objects that an error refers to, because they can
+ * contain secrets.
+ */
 
 import { inspect, types } from "./builtins.js";
 
 /**
- * How many characters from the start of an error, and how many from its end, fit into a line. The node shortens it
- * further.
+ * A long error text is cut to this many characters from its start and this many from its end, so that it fits in a
+ * protocol line. The node shortens the text further.
  */
 export const ERROR_HALF = 32_768;
 /** The maximum number of errors to describe. Further causes are left out. */
@@ -31,7 +34,7 @@ function textOf(error: unknown, seen: Set<unknown>): string {
   }
   seen.add(error);
   const [stack, message] = [String(error.stack ?? ""), String(error.message)];
-  // Cut off the start of the stack, which repeats the name and the message that the error had when it was created.
+  // Remove the header of the stack. It repeats the error's name and message as they were when the error was created.
   const body = stack.includes(message) ? stack.slice(message ? stack.indexOf(message) + message.length : 0) : stack;
   const frames = body.includes("\n    at ") ? body.slice(body.indexOf("\n    at ")) : "";
   let text = `${kindOf(error) ?? "Error"}${message && `: ${message}`}${frames}${factsOf(error, FACTS)}`;
@@ -47,8 +50,8 @@ function kindOf(error: unknown): string | undefined {
 }
 
 /**
- * Returns the text of an error, and its kind. If the text begins with the kind, the cluster shows the text's start
- * as the cause.
+ * Returns an error's text and its kind, such as `TypeError`. If the text begins with the kind, the cluster shows
+ * the start of the text as the cause of the failure.
  */
 export function described(error: unknown): [text: string, kind: string | undefined] {
   try {

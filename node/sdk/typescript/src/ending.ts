@@ -7,13 +7,16 @@ import { escaped, GROUP, option } from "./line.js";
 import { log } from "./log.js";
 import { type Commands, type Encoded, encodedFor, encodedWhole, type Fields, framed, RESULT_TTL } from "./message.js";
 
-/** Returns the job's result, if it asks for one, or a text that says why the value cannot be sent. */
+/**
+ * Encodes the handler's value as the job's result. Returns `undefined` if the job does not ask for a result, and an
+ * error message if the value cannot be sent.
+ */
 export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | string | undefined {
   if (!(RESULT_TTL in job.headers)) return undefined;
   try {
     const result = isTask ? encodedWhole("result", value) : encodedFor(job.topic, "result", value);
-    // Refuse a result here only if it is too large for any node. A smaller one is sent, and the node checks it against
-    // its own limit.
+    // Refuse the result here only if it exceeds the highest limit that any node can have. Otherwise send it, and let
+    // the node check its configured limit.
     if (Buffer.byteLength(result[1]) <= LARGEST_MESSAGE_BYTES) return result;
     throw new RangeError(`too_large: the value has more than ${LARGEST_MESSAGE_BYTES} bytes`);
   } catch (error) {
@@ -22,7 +25,10 @@ export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | s
   }
 }
 
-/** Returns the command that ends the job, without the `count` further messages that follow it. */
+/**
+ * Returns the command that finishes the job. `count` is the number of messages in the same commit, which the caller
+ * must append.
+ */
 export function ending({ receipt, topic }: Fields, result: Encoded | string | undefined, count: number): Commands {
   if (result === undefined)
     return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;

@@ -1,4 +1,4 @@
-/** What can go wrong, and the errors with which a handler steers its job. */
+/** The errors that the library throws, and the errors that a handler throws to retry, defer or reject its job. */
 
 import { inspect } from "./builtins.js";
 import { shareClasses } from "./copies.js";
@@ -10,14 +10,17 @@ class Named extends Error {
 
 /** The base of all errors. */
 export class WiberError extends Named {
-  /** After `enqueueMany`, the first jobs, which were stored before the error. */
+  /** Set if `enqueueMany` failed partway: the jobs that were stored before the error. */
   declare enqueued?: JobHandle[];
 }
 
 /** No node has served the request in time. It has had no effect. */
 export class Unavailable extends WiberError {}
 
-/** The request may have taken effect, or may still do so. A repeat with the same `ids` is stored once. */
+/**
+ * It is unknown whether the request took effect, and it could still take effect later. To retry safely, reuse
+ * `ids`: the cluster stores each id only once.
+ */
 export class OutcomeUnknown extends WiberError {
   ids: string[] = [];
 }
@@ -26,19 +29,19 @@ export class OutcomeUnknown extends WiberError {
 export class Refused extends WiberError {
   /** The first word of the refusal, such as `too_large` or `topic_full`. */
   readonly code = this.message.split(/[ :]/)[0] ?? "";
-  /** In a batch, the place of the message that is the cause. */
+  /** For a batch, the index of the message that caused the refusal. */
   index: number | undefined;
 }
 
 /** A password, a certificate or a right is missing or wrong. */
 export class Denied extends Refused {}
 
-/** The id was used for another message, or `expect` or `expectKey` does not hold. */
+/** The id already belongs to a different message, or the condition in `expect` or `expectKey` is not met. */
 export class Conflict extends Refused {}
 
 /**
- * In a handler: this call would exceed the limits of the commit that ends the job or stores the step, and has added
- * nothing. If the error is not caught, the job is dead at once.
+ * Thrown in a handler when a call would exceed the limits of the commit that finishes the job or stores the step.
+ * The call has added nothing. If the handler does not catch this error, the job is dead at once.
  */
 export class TooLarge extends Refused {}
 
@@ -60,13 +63,16 @@ export class JobCancelled extends WiberError {
   declare successor?: string;
 }
 
-/** A limit has deleted the job. In a handler: the job no longer belongs to this worker, and may run elsewhere. */
+/**
+ * The job was deleted because a limit was reached. In a handler: the job no longer belongs to this worker, and
+ * could be running elsewhere.
+ */
 export class JobLost extends WiberError {}
 
-/** The job is unknown or has ended, and its result is not stored. */
+/** No result is stored for the job, and none will be: the job is unknown or has already ended. */
 export class ResultMissing extends WiberError {}
 
-/** A wait has ended, but the job goes on. In a handler: the job has run for `maxRunMs`. */
+/** Waiting for a job timed out, but the job itself continues. In a handler: the job has exceeded `maxRunMs`. */
 export class TimedOut extends WiberError {}
 
 /** Fails this attempt like any error, and sets the delay of the next one. */
@@ -79,7 +85,10 @@ export class Retry extends Named {
   }
 }
 
-/** Runs the job again after `delayMs`, without counting this attempt. The scope says what else waits until then. */
+/**
+ * Throw this to run the job again after `delayMs`, without using up an attempt. With the scope `lane` or `queue`,
+ * the job's whole lane or queue waits too.
+ */
 export class Defer extends Named {
   readonly delayMs: number;
 
@@ -109,18 +118,24 @@ export class Sleeping extends Named {
 export class Reject extends Named {}
 
 /**
- * The data does not fit its task, step or wait. An enqueue then stores nothing. If stored data does not fit, the
- * attempt fails. If a new value does not fit, the job is dead.
+ * The data is invalid for its task, step or wait. When an enqueue throws this error, nothing is stored. In a
+ * handler, invalid stored data fails the attempt, and an invalid new value makes the job dead.
  */
 export class InvalidData extends Reject {}
 
-/** The worker has no task with the job's name. That fails only the attempt, because a deploy may be half done. */
+/**
+ * The worker has no task with the job's name. Only this attempt fails, because a deploy could be in progress and a
+ * newer worker could have the task.
+ */
 export class UnknownTask extends WiberError {}
 
 /** For `onDead`: the last attempt got no answer, because its worker has crashed, timed out or lost its node. */
 export class JobCrashed extends WiberError {}
 
-/** In a handler: the grace time of a shutdown is over. The job goes back without losing an attempt. */
+/**
+ * In a handler: the worker is shutting down, and its grace period is over. The job returns to the queue without
+ * using up an attempt.
+ */
 export class WorkerStopped extends WiberError {}
 
 shareClasses({ WiberError, Unavailable, OutcomeUnknown, Refused, Denied, Conflict, Restarted, Skipped, TimedOut });

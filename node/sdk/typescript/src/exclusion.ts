@@ -1,4 +1,7 @@
-/** Asks the cluster about the unique name and the key of a running job. Only rare events need that. */
+/**
+ * Queries the cluster about a running job's unique name and key. The worker needs these queries only in rare cases,
+ * such as a handler that does not stop.
+ */
 
 import type { Part } from "./batch.js";
 import type { Asker } from "./cluster.js";
@@ -11,14 +14,18 @@ async function recordOf(cluster: Asker, { topic, id, offset }: Fields): Promise<
   return (await cluster.ask(line(["JOB", topic, id], { serial: 2 * offset }), { reads: true })).document() ?? {};
 }
 
-/** Returns whether answering this job may start another job that must not run at the same time. */
+/**
+ * Returns whether other jobs could be waiting for this job, because it has a unique name, or has a key in a queue
+ * that is ordered by key. Reporting this job's outcome would let such a job start.
+ */
 export async function excludesOthers(cluster: Asker, job: Fields): Promise<boolean> {
   try {
     const listed = job.key ? await cluster.ask(line(["QUEUES"], { name: job.topic })) : undefined;
     if (listed?.document<{ order: string }[]>()[0]?.order === "key") return true;
     if (!(await cluster.hasRecords())) return false;
     const { unique, text, base64 } = await recordOf(cluster, job);
-    // A job without data was purged, and its details no longer show a unique name. To be safe, assume that it has one.
+    // If the details contain no data, the job was purged, and its unique name is missing too. To be safe, assume that
+    // the job has a unique name.
     return Boolean(unique) || (text ?? base64) === undefined;
   } catch (error) {
     log.info(`cannot find out whether other jobs wait for the job ${job.id}: ${error}`);
@@ -26,7 +33,10 @@ export async function excludesOthers(cluster: Asker, job: Fields): Promise<boole
   }
 }
 
-/** Warns if a step enqueues a job under its own job's unique name. Log format 5 drops such a job as a duplicate. */
+/**
+ * Warns if a step enqueues a job with the same unique name as the running job. Under log format 5, the cluster
+ * drops the new job as a duplicate.
+ */
 export async function warnOfDroppedSuccessor(cluster: Asker, job: Fields, title: string, parts: Part[]): Promise<void> {
   const own = parts.filter(({ message }) => message.topic === job.topic).map(({ message }) => message.given.options);
   const names = own.filter((of) => of.unique !== undefined && of.onDuplicate !== "replace").map((of) => `${of.unique}`);

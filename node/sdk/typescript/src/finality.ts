@@ -1,4 +1,7 @@
-/** Marks the errors after which another attempt would be useless, or would repeat the function of a step. */
+/**
+ * Marks errors as final, so that the job is not retried. An error is final if a retry would be useless, or would
+ * run a step's function again.
+ */
 
 import { types } from "./builtins.js";
 import { shared } from "./copies.js";
@@ -8,13 +11,22 @@ import { log } from "./log.js";
 
 /** The maximum number of causes of an error to inspect. */
 const MAX_CAUSES = 1_000;
-/** The errors that are marked as final. For the error of a child, the value is the name of its join. */
+/**
+ * The errors that are marked as final. If an error comes from a child job, it maps to the name of that child's
+ * join.
+ */
 const marked = shared("final errors", new WeakMap<object, string | undefined>());
 const invalid = shared("invalid messages", new WeakSet<object>());
-/** The errors about data that another version of the program may understand. They are not final. */
+/**
+ * Errors about invalid stored data. They are not final, because a worker with another version of the program could
+ * accept the data.
+ */
 export const ofOtherVersion = shared("errors of versions", new WeakSet<object>());
 
-/** Marks an error from making a message, or from encoding a step's value. It keeps its class. */
+/**
+ * Marks an error that occurred while building a message or encoding a step's value, and returns the same error. The
+ * error's class does not change.
+ */
 export function asInvalid(error: unknown): unknown {
   if (types.isNativeError(error)) invalid.add(error);
   const scope = current.getStore();
@@ -22,7 +34,7 @@ export function asInvalid(error: unknown): unknown {
   return error;
 }
 
-/** Marks what `make` throws with `asInvalid`. */
+/** Calls `make`. If `make` throws, marks the error with `asInvalid` and rethrows it. */
 export function validating<T>(make: () => T): T {
   try {
     return make();
@@ -31,7 +43,7 @@ export function validating<T>(make: () => T): T {
   }
 }
 
-/** Returns whether a step has failed because the library or the cluster refuses its value or a message. */
+/** Returns whether a step failed because the library or the cluster refused the step's value or one of its messages. */
 export function isRefusal(error: unknown): boolean {
   return [...causesOf(error)].some(
     (of) => invalid.has(of) || of instanceof TooLarge || (marked.has(of) && !marked.get(of)),
@@ -44,7 +56,10 @@ export function final<T extends Error>(error: T, join?: string): T {
   return error;
 }
 
-/** Returns whether a handler's error makes its job dead, and the join whose failed children a retry must run again. */
+/**
+ * Classifies a handler's error. `isFinal` is true if the job must be dead at once. If the error comes from a child
+ * job, `join` names the child's join, so that a retry can rerun that join's failed children.
+ */
 export function finalityOf(error: unknown): { isFinal: boolean; join: string | undefined } {
   const causes = [...causesOf(error)];
   const hasFinalCause = causes.some((cause) => marked.has(cause) || cause instanceof TooLarge);

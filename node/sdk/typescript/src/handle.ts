@@ -1,4 +1,7 @@
-/** A job as its producer sees it: its details, its result, its steps and signals, its retry and its cancellation. */
+/**
+ * The producer's handle for a job. It reads the job's details, result and steps, sends signals, and retries or
+ * cancels the job.
+ */
 
 import { performance } from "./builtins.js";
 import { refuseWhileCapturing } from "./capture.js";
@@ -26,9 +29,12 @@ import { Waits } from "./waits.js";
 const MAX_SIGNAL_BYTES = 256 << 10;
 
 export interface WaitOptions {
-  /** After this time the wait throws `TimedOut`, and the job goes on. The default is no limit. */
+  /** After this time, the wait throws `TimedOut`. The job itself continues. The default is no limit. */
   timeoutMs?: number;
-  /** With `true`, the job need not be stored yet. By default an unknown id throws `ResultMissing` at once, unless it was enqueued with `tx`. */
+  /**
+   * With `true`, keeps waiting if the job is not stored yet. By default, an unknown id throws `ResultMissing` at
+   * once, unless the job was enqueued with `tx`.
+   */
   ahead?: boolean;
 }
 
@@ -36,7 +42,10 @@ export interface WaitOptions {
 export class JobHandle<Result = unknown> {
   readonly queue: string;
   readonly id: string;
-  /** Whether the enqueue has stored nothing, because this job already had the id or the unique name. */
+  /**
+   * Whether the enqueue was skipped because a job with the same id or unique name already existed. The handle then
+   * refers to that existing job.
+   */
   readonly duplicate: boolean;
   readonly #home: Cluster;
   readonly #step: Stored["step"];
@@ -71,8 +80,8 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Returns the job's state, or `undefined` if the cluster does not know the job or has deleted it. A sleeping job
-   * counts as retrying; only `get` tells them apart.
+   * Returns the job's state, or `undefined` if the job is unknown or was deleted. A sleeping job is reported as
+   * retrying. Use `get` to distinguish the two states.
    */
   async state(): Promise<JobState | undefined> {
     if (!(await this.#cluster.hasRecords())) return (await compat.look(this.#cluster, this.#job)).state;
@@ -81,8 +90,8 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Waits for the job's end, and returns the value of its handler. Throws `JobFailed`, `JobCancelled`, `JobLost` or
-   * `ResultMissing`, and after `timeoutMs`, `TimedOut`.
+   * Waits for the job to end, and returns its handler's return value. If there is no result, throws `JobFailed`,
+   * `JobCancelled`, `JobLost` or `ResultMissing`. Throws `TimedOut` after `timeoutMs`.
    */
   async result(options: WaitOptions | number = {}): Promise<Result> {
     const isUnseen = this.#isAhead && this.#job.serial === undefined;
@@ -103,13 +112,13 @@ export class JobHandle<Result = unknown> {
     }
   }
 
-  /** Runs a delayed or retrying job now, and runs a dead job again. Returns whether it has done so. */
+  /** Makes a delayed or retrying job run now, or reruns a dead job. Returns whether the job was retried. */
   async retry(): Promise<boolean> {
     if (!(await this.#cluster.hasRecords(true))) return compat.retry(this.#cluster, this.#job);
     return Boolean((await this.#ask(" --retry"))?.count);
   }
 
-  /** Ends the job, also if it is delayed or runs. Returns whether it is cancelled now. */
+  /** Cancels the job, even if it is delayed or running. Returns whether the job is now cancelled. */
   cancel(): Promise<boolean>;
   /** With `kill`, a Python worker with `--processes` kills the handler's process, even after an earlier cancellation. */
   cancel(options: { kill?: boolean }): Promise<boolean>;
@@ -121,8 +130,8 @@ export class JobHandle<Result = unknown> {
       return Boolean(steered?.count) || steered?.state === "cancelled";
     } catch (error) {
       if (codeOf(error) !== "forbidden") throw error;
-      // The user may not cancel jobs. Try the older commands, which can cancel a plain delayed message with only the
-      // rights `publish` and `subscribe`.
+      // The user lacks the permission to cancel jobs. Fall back to the older commands, which need only the `publish`
+      // and `subscribe` permissions to cancel a plain delayed message.
       return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
         throw codeOf(other) === "forbidden" ? error : other;
       });
@@ -130,9 +139,11 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Sends a signal that ends the job's `wait` of this name. The wait need not have begun yet. `data` has up to 256
-   * KiB. Throws `Refused` with the code `signal_refused` if the job is unknown or has ended, if the wait has timed
-   * out, or if this signal was already sent with other data.
+   * Sends a signal that completes the job's `wait` with the same name. The signal can be sent before the job
+   * reaches that wait. `data` can be up to 256 KiB.
+   *
+   * Throws `Refused` with the code `signal_refused` if the job is unknown or has ended, if the wait has timed out,
+   * or if this signal was already sent with different data.
    */
   async signal(name: string, data?: unknown): Promise<void> {
     const [type, body] = encodedWhole("data", data);
@@ -148,7 +159,10 @@ export class JobHandle<Result = unknown> {
     return (await allSteps((from) => this.#askSteps("STEPS", { from }))).map(stepOf);
   }
 
-  /** Returns the children of one of the job's joins, or `undefined` if the job is unknown or has not reached it. */
+  /**
+   * Returns the children of the join called `join`. Returns `undefined` if the job is unknown or has not reached
+   * that join.
+   */
   async children(join: string): Promise<Children | undefined> {
     const name = required(stepName(join), "a name");
     const read: ReadChildren = (query) => this.#askSteps("CHILDREN", { join: name, ...query });
@@ -176,7 +190,7 @@ export class JobHandle<Result = unknown> {
     }
   }
 
-  /** Pins the handle to this job, even if a later job reuses its id. */
+  /** Stores the job's serial and offset, so that the handle still refers to this job if a later job reuses the id. */
   #keepTo({ serial, offset }: JobFields): void {
     if (serial !== undefined && (serial !== this.#job.serial || this.#job.cluster !== this.#cluster.id))
       Object.assign(this.#job, { cluster: this.#cluster.id, serial, offset });

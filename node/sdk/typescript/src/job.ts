@@ -10,7 +10,7 @@ import { Queue } from "./queue.js";
 import type { Schema } from "./schema.js";
 import type { Steps } from "./steps.js";
 
-/** @internal What a job needs of its attempt. */
+/** @internal The interface that a `Job` uses to access its current attempt. */
 export interface Run {
   readonly signal: AbortSignal;
   readonly stopping: boolean;
@@ -20,12 +20,18 @@ export interface Run {
 }
 
 export interface SignalWaitOptions {
-  /** After this time the wait returns `null`. It counts from the first run that reaches the wait. The default is no limit. */
+  /**
+   * After this time, the wait returns `null`. The time starts when the handler first reaches the wait, and later
+   * runs do not reset it. The default is no limit.
+   */
   timeoutMs?: number;
 }
 
 export interface JoinOptions {
-  /** With `false`, the job does not sleep, and its children outlive it. The default is `true`. */
+  /**
+   * With `false`, the job continues without waiting for its children, and the children keep running after the job
+   * ends. The default is `true`.
+   */
   wait?: boolean;
 }
 
@@ -54,12 +60,18 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
     return this.headers[JOB_NAME];
   }
 
-  /** It aborts when the handler should stop. Its reason is `JobCancelled`, `JobLost`, `TimedOut` or `WorkerStopped`. */
+  /**
+   * An `AbortSignal` that fires when the handler should stop. Its `reason` is `JobCancelled`, `JobLost`, `TimedOut`
+   * or `WorkerStopped`.
+   */
   get signal(): AbortSignal {
     return this.#run.signal;
   }
 
-  /** Whether the worker shuts down. A long handler can then save its work, and throw `new Defer(0)`. */
+  /**
+   * Whether the worker is shutting down. A long-running handler can then save its work and throw `new Defer(0)`,
+   * which returns the job to the queue.
+   */
   get stopping(): boolean {
     return this.#run.stopping;
   }
@@ -70,11 +82,15 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   }
 
   /**
-   * Adds a job from `task.message` or `queue.message`. It is stored in the commit that ends the current job. Inside
-   * a step, it is stored with that step. Throws `TooLarge` beyond 1,000 messages or the size of a batch.
+   * Enqueues a job built by `task.message` or `queue.message`. The new job is stored in the commit that finishes
+   * the current job or, inside a step, in the commit that stores the step. Throws `TooLarge` if that commit would
+   * exceed 1,000 messages or the size limit of a batch.
    */
   enqueue(message: Message): void;
-  /** Adds a further job in the same way. Outside a step, it can have the same unique name as this one. */
+  /**
+   * Like the form above, but builds the job from `queue` and `data`. Outside a step, the new job can have the same
+   * unique name as the current job.
+   */
   enqueue<Next>(queue: Queue<Next> | string, data: Next, options?: JobOptions): void;
   enqueue(to: Message | Queue | string, data?: unknown, options?: JobOptions): void {
     if (!(to instanceof Message))
@@ -89,8 +105,11 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   }
 
   /**
-   * Runs `work`, and stores its value together with the jobs that it enqueues. Later runs of the handler skip it. Each run
-   * gets the value as JSON carries it. If `work` throws, nothing is stored. A crash before the commit repeats it.
+   * Runs `work`, and stores its return value in one commit with the jobs that `work` enqueues. Later runs of the
+   * handler skip `work` and return the stored value. Every run, including the first, receives the value after a
+   * JSON round trip.
+   *
+   * If `work` throws, nothing is stored. If the worker crashes before the commit, `work` runs again.
    */
   step<Value>(name: string, work: () => Value): Promise<JsonResult<Awaited<Value>>>;
   /** Like `step`, with a Standard Schema that checks and rebuilds the value in each run. */
@@ -102,8 +121,11 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   /** Like the plain `wait`, with a Standard Schema that checks and rebuilds the signal's data. */
   wait<Output>(name: string, options: SignalWaitOptions & { schema: Schema<unknown, Output> }): Promise<Output | null>;
   /**
-   * Returns the data of `handle.signal(name, data)`, `true` for a signal without data, or `null` after the timeout. Until
-   * then the job sleeps: this call throws `Sleeping`, and the handler later runs again from its top. Nothing checks `Sent`.
+   * Waits for `handle.signal(name, data)`, and returns `data`. Returns `true` for a signal without data, and `null`
+   * after the timeout.
+   *
+   * If the signal has not arrived yet, this call throws `Sleeping` and the job sleeps. When the job wakes, the
+   * handler runs again from the start. The type `Sent` is not checked at run time.
    */
   wait<Sent = unknown>(name: string, options?: SignalWaitOptions): Promise<JsonResult<Sent> | null>;
   wait(name: string, options = {}): Promise<unknown> {
@@ -111,8 +133,9 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   }
 
   /**
-   * Enqueues up to a million children, each once, and sleeps like `wait` until all have ended, in whatever way. Each run must
-   * list the same children in the same order, or the job is dead.
+   * Enqueues up to a million child jobs, each only once. Then sleeps like `wait` until all children have ended,
+   * successfully or not. Every run of the handler must list the same children in the same order. Otherwise the job
+   * is dead.
    */
   join<Of extends Message>(
     name: string,
@@ -124,8 +147,8 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   }
 
   /**
-   * Shows in the job's details how far it is, from 0 to 1. The newest report is sent once a second, with 256 bytes
-   * of its text.
+   * Reports the job's progress as a fraction from 0 to 1, which appears in the job's details. The worker sends the
+   * newest report once a second, and truncates `text` to 256 bytes.
    */
   progress(fraction: number, text?: string): void {
     this.#run.steps().store.report(progressFrom(fraction, text));

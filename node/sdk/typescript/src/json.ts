@@ -1,4 +1,4 @@
-/** What JSON does to a value, for the type checker and at run time. */
+/** Describes how a JSON round trip changes a value, both as types and as run-time checks. */
 
 import { types } from "./builtins.js";
 
@@ -6,7 +6,7 @@ type Plain = string | number | boolean | null | readonly Plain[] | { readonly [k
 type Callable = (...all: never[]) => unknown;
 type Lost = bigint | symbol | Callable | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | ArrayBufferView;
 
-/** The type in which a `T` arrives: a `Date` is a string, and an object has no methods. */
+/** The type of a `T` after a JSON round trip: a `Date` becomes a string, and an object loses its methods. */
 export type Json<T> = unknown extends T
   ? T
   : T extends Plain
@@ -23,15 +23,18 @@ export type Json<T> = unknown extends T
 
 type OrNull<T> = T extends void ? null : Json<T>;
 
-/** The type in which the result of a task arrives. Bytes stay bytes, and nothing is `null`. */
+/**
+ * The type of a task's result as the producer receives it. Binary data stays binary, and `undefined` becomes
+ * `null`.
+ */
 export type JsonResult<T> = T extends ArrayBufferView | ArrayBuffer ? Uint8Array : OrNull<T>;
 
-/** Makes a type error unless a `T` arrives as a `T`. */
+/** Causes a type error if a JSON round trip would change the type `T`. */
 export type ArrivesUnchanged<T> = [Json<T>, T] extends [T, Json<T>]
   ? unknown
   : { "the data of a task is JSON: send a Date as a string, or give the task a schema": never };
 
-/** @internal A part of a value that does not arrive as it was sent. */
+/** @internal Describes a part of a value that a JSON round trip changes. */
 export interface Change {
   path: string;
   what: string;
@@ -42,8 +45,8 @@ const MAX_DEPTH = 1_000;
 const here = (what: string): Change => ({ path: "", what });
 
 /**
- * @internal Returns the first change that JSON makes to `value`. With `onlyLosses`, calling `toJSON` and dropping
- * an object's class do not count.
+ * @internal Returns the first change that a JSON round trip makes to `value`. With `onlyLosses`, ignores
+ * conversions by `toJSON` and the loss of an object's class.
  */
 export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change | undefined {
   if (typeof value === "number") return Number.isFinite(value) ? undefined : here(`${value}, which arrives as null`);
@@ -65,7 +68,8 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
     if (types.isDate(value) && Number.isNaN(value.getTime())) return here("an invalid Date, which arrives as null");
     return onlyLosses ? undefined : here(`of the class ${name()}, but arrives as ${typeof (value as Date).toJSON()}`);
   }
-  // Recognise a plain object by the length of its prototype chain, because Jest has its own `Object`.
+  // Recognise a plain object by the length of its prototype chain. Comparing with `Object.prototype` would fail under
+  // Jest, which has its own `Object`.
   if (type && Object.getPrototypeOf(type)) {
     if (Object.prototype.toString.call(value) !== "[object Object]")
       return here(`of the class ${name()}, which JSON cannot carry`);
@@ -80,15 +84,15 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
 }
 
 /**
- * @internal Returns a class or a property of `sent` that the handler does not get. A schema's other conversions are
- * intended, and are not reported.
+ * @internal Returns the first class or property of `sent` that is missing from `arrived`, the value that the
+ * handler receives. Other differences are ignored, because they are intended conversions by a schema.
  */
 export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | undefined {
   if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;
   const name = Object.getPrototypeOf(sent)?.constructor?.name ?? "Object";
   const isObject = typeof arrived === "object" && arrived !== null;
-  // A caller passes `sent` itself as `arrived` to ask what plain JSON would lose. JSON keeps no class, so no class
-  // counts as kept then.
+  // To find out what plain JSON would lose, a caller passes the same value as `sent` and `arrived`. JSON preserves no
+  // classes, so in that case treat the class as lost.
   const kept = sent !== arrived && isObject && Object.getPrototypeOf(arrived)?.constructor?.name;
   if (name !== "Object" && name !== "Array") return kept === name ? undefined : here(`its class ${name}`);
   if (!isObject || (kept && kept !== name)) return undefined;

@@ -1,13 +1,14 @@
 /**
- * Notices the end of `npm start`. npm passes a signal only to the shell that runs its script. Debian's `sh` then ends
- * without passing it on, and the worker would go on with its old code after each deploy.
+ * Detects when `npm start` has ended. npm forwards a signal only to the shell that runs the script, and Debian's
+ * `sh` exits without forwarding the signal to the worker. Without this check, the worker would keep running its old
+ * code after a deploy.
  */
 
 import { clearInterval, fs, setInterval } from "./builtins.js";
 
 const LOOK_MS = 250;
 
-/** Returns "" for a process that has ended, and on a system without `/proc`. */
+/** Reads `/proc/<pid>/<file>`. Returns "" if the process has ended or the system has no `/proc`. */
 function about(pid: number, file: string): string {
   try {
     return fs.readFileSync(`/proc/${pid}/${file}`, "utf8");
@@ -18,7 +19,7 @@ function about(pid: number, file: string): string {
 
 const parentOf = (pid: number) => Number(/^PPid:\s*(\d+)/m.exec(about(pid, "status"))?.[1]);
 
-/** Calls `onEnd` when the shell of an npm script, which waits for this process, has ended. */
+/** If this process runs in the foreground of an npm script, calls `onEnd` when the script's shell exits. */
 export function watchLauncher(onEnd: () => void): void {
   const script = process.env.npm_lifecycle_script;
   // Do not watch a script that starts its program in the background, because that program is meant to outlive the
@@ -28,8 +29,8 @@ export function watchLauncher(onEnd: () => void): void {
   const shell = parentOf(child);
   if (!about(shell, "cmdline").includes(`sh\0-c\0${script}`)) return;
   const watch = setInterval(() => {
-    // Keep waiting if the read has failed (NaN), for example for lack of file descriptors: that does not prove that the
-    // shell has ended.
+    // Keep watching if the parent is still the shell, or if reading the parent failed (NaN). The read can fail for lack
+    // of file descriptors, so a failure does not prove that the shell has exited.
     if ([shell, Number.NaN].includes(parentOf(child))) return;
     clearInterval(watch);
     onEnd();

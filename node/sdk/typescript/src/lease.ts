@@ -1,4 +1,7 @@
-/** One job in a worker: extends its deadline while the handler runs, and answers with the handler's outcome. */
+/**
+ * A worker's lease on one job. Extends the job's deadline while the handler runs, then reports the handler's
+ * outcome to the cluster.
+ */
 
 import { Batch } from "./batch.js";
 import { performance } from "./builtins.js";
@@ -38,32 +41,41 @@ import { after, Latch, type Places, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
 
 /**
- * The usual and the urgent interval between extensions. The usual one is short, because a worker learns of a
- * cancellation only from the answer to an extension. The urgent one applies after the loss of a node, when the
- * cluster waits just 6 s for an extension.
+ * The normal and the urgent interval between deadline extensions. The normal interval is short because a worker
+ * learns of a cancellation only from the reply to an extension. The urgent interval applies after a node is lost,
+ * because the cluster then waits only 6 s for an extension.
  */
 const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
-/** After `maxRunMs` or the start of a sleep, a handler has this long to stop. */
+/** How long a handler has to stop after it exceeds `maxRunMs`, or after its job goes to sleep. */
 const STOP_MS = 5_000;
 const NO_ROOM_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
 
-/** What a lease needs of its worker. */
+/** The interface that a lease uses to access its worker. */
 export interface Shift {
   cluster: Cluster;
   routeOf(name: string | undefined): Route;
   onDead: DeadHook | undefined;
   maxRunMs: number;
-  /** The queue's limit of attempts. Set only if the nodes may be too old to mark a job's last attempt. */
+  /**
+   * The queue's maximum number of attempts. Set only on older clusters, where some nodes do not mark a job's last
+   * attempt.
+   */
   maxDeliveries: number | undefined;
   maxMessageBytes: number;
   places: Places;
-  /** Gives the slot of a handler that cannot be stopped to the next job. `giveUp` is called when the worker ends. */
+  /**
+   * Frees the slot of a handler that cannot be stopped, so that the next job can run. Calls `giveUp` when the
+   * worker ends.
+   */
   replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
   /** Set when the grace time is over, and the handlers have had a short time to stop. */
   abandoning: Latch;
-  /** Set when the time for sending the last answers is over, too. They are then no longer retried. */
+  /**
+   * Set after `abandoning`, when the time for sending the last answers has also run out. From then on, failed
+   * answers are not retried.
+   */
   givingUp: Latch;
 }
 
@@ -72,24 +84,27 @@ type Ended = { value: unknown } | Failure;
 
 export class Lease implements Run {
   /**
-   * Whether a redelivery of the job joins this lease instead of starting a new run. It is turned off before the
-   * worker sends any answer other than a finish. After such an answer, the cluster can redeliver the job at once,
-   * and that delivery needs a new run.
+   * Whether a redelivery of the job renews this lease instead of starting a new run. Set to false before the worker
+   * sends any answer other than a finish, such as a failure. The cluster can then redeliver the job at once, and
+   * that delivery must start a new run.
    */
   takesReceipts = true;
   readonly ended = new Latch();
   readonly #taken = moment();
   #isWatched = false;
-  /** Whether the handler has ignored `maxRunMs`. It then keeps its job, but no longer occupies a slot. */
+  /**
+   * Whether the handler has kept running past `maxRunMs`. A stuck handler keeps its job, but no longer occupies a
+   * slot.
+   */
   #isStuck = false;
   /** Set only while the handler runs. */
   #running: { startedMs: number; end(ended: Ended): void } | undefined;
   #cancelDeadline: (() => void) | undefined;
-  /** Created at its first use, because creating it takes longer than the rest of a short job. */
+  /** Created lazily, because creating an `AbortController` takes longer than all the other work for a short job. */
   #stop: AbortController | undefined;
   stopReason: Error | undefined;
   readonly #route: Route;
-  /** The messages of the finish. They are made at their first use, like the steps. */
+  /** The messages to commit with the job's finish. Created lazily, like `#steps`. */
   #batch: Batch | undefined;
   #steps: Steps<Stepping> | undefined;
   readonly #job: Job;
@@ -118,8 +133,8 @@ export class Lease implements Run {
   get isLastAttempt(): boolean {
     const { last, delivery, headers } = this.delivery;
     if (last || headers?.["job-max-deliveries"]) return last === true;
-    // The job carries no limit of its own, as when it comes from a schedule or another program. Use the task's or the
-    // queue's limit.
+    // The job has no attempt limit of its own, for example because a schedule or another program enqueued it. Use the
+    // task's or the queue's limit.
     return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
   }
 
@@ -133,7 +148,8 @@ export class Lease implements Run {
   }
 
   add(message: Message): void {
-    // Before log format 5, a job's result is stored as one more message of its finish, so leave room for it.
+    // Before log format 5, a job's result is an extra message in the batch that finishes the job. Reserve one slot of
+    // the batch for the result.
     const maxCount = MAX_BATCH - Number(this.shift.cluster.isOlder && RESULT_TTL in this.#job.headers);
     this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
     if (this.#running) {
@@ -157,7 +173,11 @@ export class Lease implements Run {
     this.#stop?.abort(reason);
   }
 
-  /** Called when a wait or a join has ended the run. A handler that keeps running anyway loses its slot. */
+  /**
+   * Called when a wait or a join has ended the current run. If the handler is still running after `STOP_MS`, the
+   * worker abandons it and frees its slot. A handler that is only cleaning up before a postponed sleep is left
+   * running.
+   */
   leave(reason: Error): void {
     this.takesReceipts = false;
     const abandon = () => {
@@ -185,8 +205,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Starts the handler. If the job has spent so long in transit or waiting for a free slot that another worker may
-   * have it, first asks the cluster.
+   * Starts the handler. If the job has been in transit or waiting for a slot for a long time, the cluster could
+   * have reassigned it. In that case, first extends the job to confirm that it still belongs to this worker.
    */
   async #begin(known: Moment): Promise<void> {
     let [confirmed, patienceMs] = [known, STALL_MS];
@@ -194,8 +214,8 @@ export class Lease implements Run {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
-        // The loop checks the age again, because the process can also freeze before it reads this answer. Double the
-        // allowed age each time, so that a slow cluster does not prevent the start for ever.
+        // The process could freeze again before it reads this answer, so the loop rechecks the age. Double the allowed
+        // age each time, so that a slow cluster cannot delay the start forever.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
@@ -223,7 +243,8 @@ export class Lease implements Run {
       store?.reporter.ended.set();
       if (store?.postponed) {
         this.takesReceipts = false;
-        // If the wait or the join is over by now, give the job back so that it runs again.
+        // Put the job to sleep. If its wait or join has completed in the meantime, return the job to the queue instead,
+        // so that it runs again.
         if (!(await store.fallAsleep())) await this.#giveBack(new Defer(0));
       }
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
@@ -232,8 +253,8 @@ export class Lease implements Run {
       if (failure?.error instanceof Defer) this.#steps?.warnOfCaught("the deferral");
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
-        // Append the handler's own error to the timeout's stack, to show where the handler was. A pending promise has
-        // no stack, but the call that was aborted has thrown an error with one.
+        // Append the handler's own error to the timeout's stack, to show where the handler was when it timed out. A
+        // pending promise has no stack, but the error from the aborted call does.
         if (this.stopReason instanceof TimedOut && failure.error !== this.stopReason)
           this.stopReason.stack += `\nthe handler has ended with ${described(failure.error)[0]}`;
         failure = { error: this.#verdictOn(this.stopReason) };
@@ -250,8 +271,9 @@ export class Lease implements Run {
   }
 
   /**
-   * Returns the error that counts for a stopped attempt. Only exceeding `maxRunMs` counts as the handler's own
-   * failure.
+   * Returns the error to report for an attempt that was stopped for `reason`. Of all stop reasons, only a timeout
+   * (`maxRunMs`) counts as a failure of the handler; the others defer the job. After a timeout or a shutdown, the
+   * error of a step that could not be stored takes precedence.
    */
   #verdictOn(reason: Error): Error {
     const [unstored] = this.#steps?.store.unstored.values() ?? [];
@@ -272,7 +294,10 @@ export class Lease implements Run {
     return undefined;
   }
 
-  /** Starts the timers for extensions and for `maxRunMs`. The worker calls it late, so that a short job needs none. */
+  /**
+   * Starts the timers for deadline extensions and for `maxRunMs`. The worker delays this call, so that a short job
+   * ends without ever creating a timer.
+   */
   watch(): void {
     if (this.#isWatched) return;
     this.#isWatched = true;
@@ -292,8 +317,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Gives up a handler that ignores its signal, unless the next job with its key or unique name would then run
-   * concurrently.
+   * Abandons a handler that ignores `job.signal`. If abandoning it would let another job with the same key or
+   * unique name run concurrently, keeps the job and only frees its slot.
    */
   async #abandon(): Promise<void> {
     const { cluster, stopping } = this.shift;
@@ -321,7 +346,7 @@ export class Lease implements Run {
     });
   }
 
-  /** Stores the steps and the progress that the handler has left behind. */
+  /** Stores the steps and the progress report that are still pending when the handler ends. */
   async #settle(steps: Steps<Stepping>, ended: Ended): Promise<Ended> {
     const unseen = await steps.settle(this.title, "error" in ended);
     if (steps.store.isAnswered) return ended;
@@ -329,7 +354,10 @@ export class Lease implements Run {
     return ("value" in ended && unseen) || ended;
   }
 
-  /** Extends the job's deadline regularly. Called only after the first pause, which most jobs do not outlast. */
+  /**
+   * Extends the job's deadline at regular intervals. First called after `pauseMs`. Most jobs have ended by then,
+   * and are never extended.
+   */
   async #extend(pauseMs: number): Promise<void> {
     let [waitedMs, timeoutMs, expired] = [0, this.delivery.ack_timeout_ms, ""];
     do {
@@ -348,8 +376,8 @@ export class Lease implements Run {
           // Stop the handler, but keep extending the job, so that it keeps its key and its unique name until the
           // handler has ended.
           if (codeOf(error) === "cancelled") this.abort(new JobCancelled("the job was cancelled"));
-          // Remember that the receipt has expired, but do not stop the handler yet. During the next pause, the job may
-          // be redelivered to this worker with a new receipt.
+          // Remember that the receipt has expired, but do not stop the handler yet. The cluster could redeliver the job
+          // to this worker, with a new receipt, before the next extension.
           else if (endsDelivery(error, topic)) expired = receipt;
           else log.info(`cannot extend ${this.title}: ${error}`);
         }
@@ -357,7 +385,10 @@ export class Lease implements Run {
     } while (!(await this.ended.wait(pauseMs)));
   }
 
-  /** Ends the job together with its messages. Returns an error if the job must be given back instead. */
+  /**
+   * Finishes the job, and stores its messages in the same commit. Returns a failure if the job cannot be finished
+   * and must be given back.
+   */
   async #finish(value: unknown): Promise<Failure | undefined> {
     try {
       if (this.#batch) await allReady(this.#batch.messages);
@@ -413,8 +444,8 @@ export class Lease implements Run {
       );
     const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
-    // Run the hooks before answering. If the process dies in a hook, the job has no answer, so the cluster offers it to
-    // another worker as crashed, and the hooks run again.
+    // Run the `onDead` hooks before answering. If the process dies in a hook, the job is still unanswered. The cluster
+    // then offers the job to another worker as crashed, and that worker runs the hooks again.
     if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
@@ -435,13 +466,16 @@ export class Lease implements Run {
     try {
       await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
     } catch (refusal) {
-      // If an older node does not know the option that names the join, answer again without it.
+      // An older node refuses the option that names the join. In that case, send `FAIL` again without the option.
       if (!(join && codeOf(refusal) === "usage")) throw refusal;
       await this.#answer(line(["FAIL", topic], options), asking);
     }
   }
 
-  /** Retries an answer through an outage, because the node would keep an unanswered job assigned for `maxRunMs`. */
+  /**
+   * Sends an answer, and keeps retrying during an outage. If the answer were dropped, the node would keep the job
+   * assigned to this worker for `maxRunMs`.
+   */
   async #answer(command: string, asking: Asking): Promise<void> {
     for (;;) {
       try {
