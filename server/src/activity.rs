@@ -1,21 +1,22 @@
-//! Keeps each node's flush times, publish times and rates second by second, and decides which disks are slow. The values
-//! are differences between a node's reports. Does no I/O and reads no clock.
+//! Stores each node's flush times, publish times and rates for each second, and decides which disks are slow. The
+//! values are computed as differences between a node's successive reports. Does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use wiber_api::activity::{ActivityReport, NodeActivity, SECONDS_KEPT};
 use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
 
-/// The current duration is the median of this many per-second means, so one outlier does not change it.
+/// An operation's current duration is the median of this many per-second means, so one outlier does not change it.
 const CURRENT_SECONDS: usize = 3;
-/// The current duration uses only means from this many seconds before the newest operation.
+/// The current duration ignores means that are more than this many seconds older than the newest operation.
 const CURRENT_SPAN_S: i64 = 5;
 /// There is no current duration if the newest operation is older than this.
 const CURRENT_MAX_AGE_S: i64 = 30;
-/// A disk is slow if its flushes take this long, and [`SLOW_FACTOR`] times as long as those of the fastest disk.
+/// A disk is slow if its flushes take at least this long, and also at least [`SLOW_FACTOR`] times as long as the
+/// fastest disk's flushes.
 const SLOW_FLUSH_US: u32 = 20_000;
 const SLOW_FACTOR: u32 = 5;
-/// Used instead of [`SLOW_FLUSH_US`] while fewer than [`CURRENT_SECONDS`] seconds had flushes.
+/// Replaces [`SLOW_FLUSH_US`] while a node has flush measurements for fewer than [`CURRENT_SECONDS`] seconds.
 const EARLY_SLOW_FLUSH_US: u32 = 40_000;
 /// A disk whose flushes keep taking this long is slow, whatever the other disks do.
 const ABSOLUTE_SLOW_FLUSH_US: u32 = 100_000;
@@ -29,7 +30,7 @@ struct Node {
     id: String,
     /// The uptime and the counters in the previous report of the current event stream.
     previous: Option<(u64, Activity)>,
-    /// At most [`SECONDS_KEPT`] complete seconds and the running one, oldest first.
+    /// At most [`SECONDS_KEPT`] complete seconds plus the current second, oldest first.
     seconds: VecDeque<SecondOfActivity>,
 }
 
@@ -69,7 +70,8 @@ impl History {
         node.seconds.push_back(second);
     }
 
-    /// Forgets the node's previous counters, because its next report may come from another process.
+    /// Forgets the node's previous counters. The next report could come from a restarted process, whose counters are
+    /// not comparable.
     pub(crate) fn on_disconnect(&mut self, node: usize) {
         self.0.entry(node).and_modify(|node| node.previous = None);
     }
@@ -113,7 +115,7 @@ impl History {
 }
 
 impl Node {
-    /// Returns the current duration of an operation, and the number of seconds that it is based on.
+    /// Returns `(current duration of the operation, number of per-second means used)`. `of` selects the operation.
     fn current_us(&self, of: fn(&Activity) -> DurationSum, now_s: i64) -> Option<(u32, usize)> {
         self.previous?;
         let seconds = self.seconds.iter().rev();
@@ -162,7 +164,8 @@ fn mean_us(sum: DurationSum) -> Option<u32> {
 mod tests {
     use super::*;
 
-    /// Node 0 flushes once a second with these durations, and node 1 in 1 ms. Returns the history and its end.
+    /// Simulates one flush a second on two nodes. Node 0 takes the durations in `flushes_ms`, and node 1 always takes 1
+    /// ms. Returns the history and its end time.
     fn history_after_flushes(flushes_ms: &[u64]) -> (History, i64) {
         let (mut history, mut at_ms, mut slow_ms) = (History::default(), 0, 0);
         for (count, ms) in (0..).zip([0].iter().chain(flushes_ms)) {

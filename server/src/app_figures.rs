@@ -1,4 +1,4 @@
-//! The counters of the app port, to which an application's end users connect. The metrics and the dashboard show them.
+//! The counters of the app port (the port for an application's end users). The metrics and the dashboard show them.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 

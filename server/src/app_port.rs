@@ -52,8 +52,8 @@ use crate::{
     ws::Sockets,
 };
 
-/// Maximum number of sockets that have not sent a token. At this limit, the address with the most such sockets loses its
-/// oldest one.
+/// Maximum number of sockets that have not sent a token. At this limit, the gateway finds the address with the most
+/// unauthenticated sockets, and closes the oldest of them.
 const MAX_UNAUTHENTICATED_SOCKETS: usize = 2_048;
 
 #[derive(Debug, clap::Args)]
@@ -118,7 +118,7 @@ pub(crate) struct GatewayParts {
     pub client: Client,
     pub messages: Messages,
     pub cluster: Cluster,
-    /// The port has its own connection limits, so that users take neither connections nor memory from the backend.
+    /// The port has its own connection limits, so that users cannot use up the backend's connections or memory.
     pub connections: Arc<Connections>,
     pub sockets: Sockets,
     pub tls: Option<Https>,

@@ -1,4 +1,4 @@
-//! A message in a batch or in a finish.
+//! A message that is published as part of a batch, or when a job is finished.
 
 use std::collections::BTreeMap;
 

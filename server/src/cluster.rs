@@ -76,7 +76,8 @@ impl Cluster {
         Self::with_clock(config, Arc::new(now_ms))
     }
 
-    /// Like [`Self::new`], with another source of [`now_ms`], such as a simulated one.
+    /// Like [`Self::new`], but reads the time from `clock_ms` instead of [`now_ms`]. A simulation can pass its own
+    /// clock.
     pub(crate) fn with_clock(config: &ClusterConfig, clock_ms: Arc<dyn Fn() -> i64 + Send + Sync>) -> Self {
         let inner = Inner {
             builder: Mutex::new(ViewBuilder::new(&config.nodes, clock_ms())),
@@ -132,7 +133,7 @@ impl Cluster {
         (members.filter_map(|node| node.status.as_ref().map(&value))).collect()
     }
 
-    /// Returns the newest membership that any node knows. The view can show it a moment later.
+    /// Returns the newest membership that any node has reported. The view can lag a moment behind it.
     pub(crate) fn members(&self) -> Option<MemberList> {
         self.inner.builder.lock().members()
     }
@@ -159,12 +160,13 @@ impl Cluster {
         });
     }
 
-    /// Returns a receiver for the nodes that the newest membership adds to the configured ones.
+    /// Returns a receiver for the `Topology`: the nodes discovered outside `cluster.yaml`, and the nodes that can serve
+    /// clients.
     pub(crate) fn topology(&self) -> watch::Receiver<Topology> {
         self.inner.topology.subscribe()
     }
 
-    /// Adds a node that `cluster.yaml` lacks to the view. Returns its position.
+    /// Adds a node to the view that is not listed in `cluster.yaml`. Returns the node's position in the view.
     pub(crate) fn add_node(&self, spec: &NodeSpec) -> usize {
         self.update(|builder| builder.add_node(spec))
     }
@@ -196,8 +198,8 @@ impl Cluster {
         self.inner.builder.lock().denial_reason()
     }
 
-    /// Like [`Self::denial_reason`], but only if no node accepts the gateway's login. A login that only lacks a permission is
-    /// no lockout, because the other routes still work.
+    /// Like [`Self::denial_reason`], but only if no node accepts the gateway's login. A missing permission does not
+    /// count as a lockout, because the routes that do not need that permission still work.
     pub(crate) fn lockout_reason(&self) -> Option<String> {
         let lacks_right = |text: &str| {
             text.split_once(": ")
@@ -211,7 +213,7 @@ impl Cluster {
         self.update(|builder| builder.set_denial(node, denial));
     }
 
-    /// Adds to the view why the gateway cannot start a node.
+    /// Stores in the view the reason why the gateway cannot start a node.
     pub(crate) fn set_start_refusal(&self, node: usize, reason: Option<String>) {
         self.update(|builder| builder.set_start_refusal(node, reason));
     }
@@ -245,7 +247,8 @@ impl Cluster {
         }
     }
 
-    /// Calls `work` with the archive of trace events and the time of its clock.
+    /// Calls `work` with the archive of trace events and the archive's current time (microseconds since
+    /// `Inner::started`).
     pub(crate) fn with_archive<T>(&self, work: impl FnOnce(&mut Archive, i64) -> T) -> T {
         let mut archive = self.inner.archive.lock();
         let now_us = i64::try_from(self.inner.started.elapsed().as_micros()).unwrap_or(i64::MAX);
@@ -259,12 +262,13 @@ impl Cluster {
         self.update(|builder| builder.add_trace_batch(node, batch));
     }
 
-    /// Adds a node's role changes that are older than its buffered trace to the list of cluster events.
+    /// Adds a node's earlier role changes to the list of cluster events. These changes happened before the oldest event
+    /// of the node's buffered trace.
     pub(crate) fn add_earlier_role_events(&self, node: usize, events: &[TraceEvent]) {
         self.update(|builder| builder.add_earlier_role_events(node, events));
     }
 
-    /// Notices nodes that send no status. Never returns.
+    /// Periodically checks for nodes that have stopped sending statuses. Never returns.
     async fn watch_silence(self) {
         loop {
             sleep(view_builder::SILENCE_TICK).await;

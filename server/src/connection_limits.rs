@@ -1,5 +1,5 @@
-//! How the gateway shares its file descriptors. It keeps some for its own work: its connections to the nodes, and starting
-//! and watching their processes.
+//! Divides the gateway's file descriptors between its clients and its own work. Its own work is connecting to the
+//! nodes, and starting and watching their processes.
 
 /// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for refusals, and 20
 /// others.
@@ -16,7 +16,8 @@ pub(crate) struct ConnectionLimits {
     pub waiting: usize,
     /// The additional connections that are reserved for ordinary requests. Waiting clients cannot use them.
     pub requests: usize,
-    /// Connections to nodes that serve one waiting client each. The other clients share a connection.
+    /// Maximum number of dedicated connections to nodes. Each serves one waiting client. The other clients share a
+    /// connection.
     pub direct: usize,
 }
 

@@ -1,7 +1,7 @@
-//! The connections of the gateway's clients: how many may stay, how much memory their answers may take, and when a client
-//! that does not read loses its connection.
+//! Manages the connections of the gateway's clients. Limits their number and the memory of their answers, and
+//! disconnects clients that do not read.
 //!
-//! These rules hold for every route. They look at the TCP socket ([`socket`]), below TLS, HTTP and WebSockets.
+//! These rules apply to every route, because they work on the TCP socket ([`socket`]), below TLS, HTTP and WebSockets.
 
 mod budget;
 mod connection;
@@ -36,7 +36,8 @@ use crate::connection_limits::ConnectionLimits;
 
 /// The pause between two searches for clients that do not read.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// An idle connection is closed in favour of a new one only after this time, so that its client has time to send a request.
+/// A connection must be idle for this long before it can be closed to make room for a new connection. This gives its
+/// client time to send a request.
 const IDLE_GRACE: Duration = Duration::from_millis(100);
 /// How long a new connection waits to replace an idle connection.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,8 +65,8 @@ pub(crate) struct Connections {
     evicted: AtomicU64,
 }
 
-/// The permission for a file descriptor that is not a client's connection. It counts as one waiting client until it is
-/// dropped.
+/// A permit for a file descriptor other than a client's connection, such as a log file. It counts as one waiting client
+/// until it is dropped.
 pub(crate) type DescriptorPermit = [OwnedSemaphorePermit; 2];
 
 impl Connections {
@@ -91,8 +92,8 @@ impl Connections {
         })
     }
 
-    /// Returns the permission for one more connection. At the limit, closes the connection that has been idle longest.
-    /// Returns `None` if none is idle.
+    /// Returns a permit for one more connection. At the limit, makes room by closing the connection that has been idle
+    /// longest. Returns `None` if no connection is idle.
     pub(crate) async fn admit(&self) -> Option<OwnedSemaphorePermit> {
         let admitting = async {
             loop {

@@ -1,5 +1,5 @@
-//! Injects and heals faults. The nodes keep their faults themselves and report them in their status, so a restarted
-//! gateway knows them. Only freezing is done by the gateway.
+//! Injects and heals faults. Each node stores its own faults and reports them in its status, so a restarted gateway
+//! still sees them. The exception is freezing: the gateway suspends the process itself.
 
 mod admin;
 mod player;
@@ -24,7 +24,7 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    /// Switches faults on for the nodes of this machine, also for those that start later.
+    /// Allows fault injection on the nodes of this machine, including nodes that start later.
     pub(crate) async fn allow(&self, key: &str) -> Result<(), ServiceError> {
         self.supervisor.allow_faults();
         for node in self
@@ -73,7 +73,8 @@ impl Faults {
         }
     }
 
-    /// Sets all `faults`, and returns the errors. Resumes first and freezes last, because a frozen node does not answer.
+    /// Injects or heals all `faults`, and returns the errors. Resumes frozen nodes first and freezes nodes last,
+    /// because a frozen node cannot answer the other requests.
     async fn set_all(&self, faults: &[Fault]) -> Vec<ServiceError> {
         let step_of = |fault: &Fault| match (fault.kind, fault.amount) {
             (FaultKind::Freeze, 0) => 0,
@@ -94,7 +95,8 @@ impl Faults {
         errors
     }
 
-    /// Heals `faults`, and returns a sentence for each failure. The faults of an ended process need no healing.
+    /// Heals `faults`, and returns an error message for each failure. Skips nodes whose process has ended, because
+    /// their faults ended with it.
     pub(crate) async fn heal(&self, faults: &[Fault]) -> Vec<String> {
         let mut healed: Vec<_> = faults.iter().map(Fault::healed).collect();
         healed.retain(|fault| self.supervisor.running_spec(&fault.node).is_ok());
@@ -108,7 +110,7 @@ impl Faults {
         problems
     }
 
-    /// Heals every fault of every node, and returns a sentence for each node that may still have faults.
+    /// Heals every fault of every node. Returns an error message for each node whose healing failed.
     async fn heal_all(&self) -> Vec<String> {
         let nodes = self.cluster.view().nodes;
         let results = join_all(nodes.iter().map(|node| self.heal_node(node))).await;
@@ -121,8 +123,8 @@ impl Faults {
 
     async fn heal_node(&self, node: &NodeView) -> Result<(), ServiceError> {
         let index = self.supervisor.index_of(&node.id)?;
-        // Skip a node that is down. The exception is a node on another machine that accepts faults: it may only be
-        // unreachable and still have them, so try to heal it.
+        // Skip a node that is down, unless it is on another machine and accepts faults. That node could be merely
+        // unreachable and still have its faults, so try to heal it.
         if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::accepts_faults(node))
         {
             return Ok(());
@@ -133,13 +135,14 @@ impl Faults {
         let spec = self.supervisor.spec(index);
         match &node.status {
             Some(status) if status.faults.is_some() => admin::heal(&spec).await,
-            // An older version knows only clock faults.
+            // A node of an older version supports only clock faults.
             Some(status) if status.clock.injected.is_some() => {
                 self.set(&Fault::new(FaultKind::Clock, &node.id, None, 0)).await
             }
             Some(_) => Ok(()),
-            // The node was already frozen when this gateway started, so it has sent no status, and it is unknown
-            // whether it accepts faults. Try to heal it. If it refuses, it has no faults.
+            // The node was already frozen when this gateway started, so it has sent no status. The gateway therefore
+            // cannot tell whether the node accepts faults. Try to heal it anyway. A refusal means that the node has no
+            // faults.
             None => match admin::heal(&spec).await {
                 Err(error) if error == admin::not_allowed(&node.id) => Ok(()),
                 result => result,

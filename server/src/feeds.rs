@@ -1,10 +1,10 @@
 //! Reads each topic once for all sockets and event streams.
 //!
-//! A *feed* is one subscription at a node, with its recent records. A [`Reader`] is a position in a feed. The feed never
-//! waits for a reader: one that is behind the recent records reads the log until it has caught up.
+//! A *feed* is one subscription at a node, with its recent records. A [`Reader`] is a position in a feed. The feed
+//! never waits for a reader. A reader that falls behind the recent records reads from the log until it has caught up.
 //!
-//! The feeds of single topics share a few connections ([`Tails`]). The feed of a pattern of topics or keys has its own,
-//! because the lines of a node do not say which pattern they are for.
+//! The feeds of single topics share a few connections ([`Tails`]). The feed of a topic pattern or key pattern has its
+//! own connection, because a node's lines do not say which pattern they belong to.
 
 mod event;
 mod feed;
@@ -40,8 +40,9 @@ use self::{
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of single-key readers that get their own subscription when their topic has no feed. The node then filters
-/// out the other keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's feed.
+/// If a topic has no feed, a reader of a single key gets its own subscription, up to this many readers. The node then
+/// filters out the other keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's
+/// feed.
 const MAX_UNSHARED_KEY_READERS: usize = 64;
 
 /// The topic or pattern of a feed, and its pattern of keys.
@@ -100,7 +101,7 @@ impl Feeds {
         self.open.lock().get(name)?.upgrade()
     }
 
-    /// Returns the feed `name` if it runs, and otherwise the one that `start` makes.
+    /// Returns the running feed `name`. If there is none, creates it with `start`.
     fn find_or_start(
         self: &Arc<Self>,
         name: FeedKey,
@@ -242,8 +243,8 @@ async fn fill_pattern_feed(
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
                 feed.record_deletion();
             }
-            // End the feed, so that each reader subscribes at the node itself. Which records a reader has lost depends
-            // on its own position, so the feed cannot tell it.
+            // End the feed, so that each reader opens its own subscription at the node. The lost records differ for
+            // each reader, depending on its position, so the shared feed cannot report them.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
                 return feed.end(EndReason::from_restart(subscription.restart()));
             }

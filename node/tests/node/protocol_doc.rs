@@ -9,7 +9,7 @@ use crate::support::{cluster::Cluster, conn::Conn};
 const DOCUMENT: &str = include_str!("../../../docs/protocol.md");
 const CODE_FENCE: &str = "```";
 
-/// Returns whether `line` matches `pattern`, in which each `…` stands for any text.
+/// Returns whether `line` matches `pattern`. Each `…` in the pattern matches any text.
 fn matches_pattern(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split('…');
     let first = parts.next().unwrap_or_default();

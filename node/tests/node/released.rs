@@ -69,7 +69,7 @@ fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
     }
 }
 
-/// Returns the consumer groups that the command `GROUPS` lists, without the counts, which the older releases lack.
+/// Returns the consumer groups that `GROUPS` lists. Removes their counts, because older releases do not report them.
 #[track_caller]
 pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
     conn.send("GROUPS\n");
@@ -86,8 +86,8 @@ pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
     }
 }
 
-/// Joins a group of a topic with the texts `job <offset>`, and waits for `count` records.
-/// Returns the offset and the delivery attempt of each record.
+/// Joins `group` and waits for `count` records. Each record of `topic` must have the text `job <offset>`. Returns the
+/// offset and the delivery attempt of each record.
 #[track_caller]
 fn receive_deliveries(cluster: &Cluster, topic: &str, group: &str, count: usize) -> Vec<(u64, u64)> {
     let mut member = cluster.conn(cluster.wait_for_leader());

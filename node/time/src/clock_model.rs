@@ -1,27 +1,27 @@
 //! A clock model is a straight line that converts a node's monotonic clock to cluster time.
 //!
-//! Each node sends its model to its peers. The model's rate changes only slowly ([`MAX_RATE_CHANGE_PPB_PER_S`]), so the peers can
-//! use their copy for a while.
+//! Each node sends its model to its peers. The model's rate changes only slowly ([`MAX_RATE_CHANGE_PPB_PER_S`]), so a
+//! peer's copy stays accurate for a while.
 
 use crate::{Interval, MS, Now, SECOND, drift_offset_ns};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
 pub const MAX_RATE_CHANGE_PPB_PER_S: i64 = 20_000;
-/// An update may change the rate in proportion to the time since the previous update. That time is capped at this
+/// The longer the time since the previous update, the more an update can change the rate. That time is capped at this
 /// value, so that a long pause does not allow a large sudden change.
 const MAX_STEERING_INTERVAL_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;
-/// The approximate time in which a clock model corrects a small error, in seconds.
+/// A clock model needs about this many seconds to correct a small error.
 const CORRECTION_TIME_S: i64 = 2;
-/// How fast the error bound grows while there are no clock updates, in parts per 10⁹. The cluster times of two nodes
-/// drift apart more slowly than this.
+/// How fast the error bound grows while there are no clock updates, in parts per 10⁹. The bound stays valid, because
+/// the cluster times of two nodes drift apart more slowly than this.
 const BOUND_GROWTH_PPB: i64 = 8_000_000;
 
 /// A straight line that converts a node's monotonic clock to cluster time, from `at_ns` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockModel {
-    /// The monotonic time at which the line starts.
+    /// The start of the line, as a monotonic time.
     pub at_ns: i64,
     /// Cluster time minus the monotonic clock, at `at_ns`.
     pub ahead_ns: i64,
@@ -102,9 +102,9 @@ pub struct Reading {
 pub struct Bound {
     /// Maximum difference between this node's cluster time and the cluster time of a majority of nodes, in nanoseconds.
     pub ns: i64,
-    /// The monotonic time at which the error bound starts to grow.
+    /// The error bound `ns` is valid until this monotonic time. After that, the bound grows.
     pub until_ns: i64,
-    /// The monotonic time at which the error bound expires.
+    /// After this monotonic time, the error bound is no longer valid.
     pub ends_ns: i64,
 }
 
@@ -139,8 +139,8 @@ impl Reading {
 
 /// Returns how far a peer's cluster time is ahead of this node's monotonic clock.
 ///
-/// `offset` is how far the peer's monotonic clock is ahead of this node's. `ahead_ns` and `rate_ppb` are the clock
-/// model that the peer sent, and `age` is the time since then.
+/// `offset` is how far the peer's monotonic clock is ahead of this node's. `ahead_ns` and `rate_ppb` describe the
+/// peer's clock model. `age` is the time since the peer sent that model.
 pub fn peer_cluster_offset(offset: Interval, ahead_ns: i64, rate_ppb: i64, age: Interval) -> Interval {
     let moved = [
         drift_offset_ns(age.lo, rate_ppb),
@@ -154,10 +154,11 @@ pub fn peer_cluster_offset(offset: Interval, ahead_ns: i64, rate_ppb: i64, age: 
     .widened(max_divergence_ns(age.hi))
 }
 
-/// How long a peer may use a clock model after it was sent. The sender changes its own model only slowly.
+/// A peer can rely on a clock model for this long after it was sent. During this time, the sender promises to change
+/// its own model only slowly.
 pub const LEASE_NS: i64 = wiber_protocol::probe::LEASE_MS * MS;
-/// The sender of a clock model waits this long before it switches to a very different one, so that no peer still uses
-/// the old one. The time is 1 % longer than [`LEASE_NS`], because a peer's clock may be slower.
+/// A node waits this long before it switches to a very different clock model, so that no peer still uses its old model.
+/// The wait is 1 % longer than [`LEASE_NS`], because a peer's clock can run slower.
 pub const LEASE_EXPIRY_WAIT_NS: i64 = LEASE_NS + LEASE_NS / 100;
 const _: () = assert!(LEASE_NS < 60 * SECOND);
 

@@ -39,16 +39,17 @@ use wiber_protocol::probe::{AnnouncedCourse, ClockAnswer};
 pub const TOLERANCE_NS: i64 = 500 * MS;
 /// A node is synchronised only if its error bound is at most this value.
 pub const MAX_SYNCHRONISED_BOUND_NS: i64 = 250 * MS;
-/// Cluster time is set if it differs from the agreeing wall clocks by more than this value. Smaller differences are
-/// corrected slowly.
+/// If cluster time differs from the majority's wall clocks by more than this value, cluster time jumps to match them.
+/// Smaller differences are corrected gradually.
 pub(crate) const STEP_THRESHOLD_NS: i64 = SECOND;
-/// A node gives up its clock model only after the reason for giving it up has lasted this long.
+/// A node leaves its clock model only after the `LeaveReason` has persisted for this long.
 const LEAVE_DELAY_NS: i64 = SECOND;
 /// How long a new cluster waits for the clocks of all nodes. Then cluster time starts without the missing ones.
 const BOOTSTRAP_WAIT_NS: i64 = SECOND;
-/// Maximum speed at which cluster time is moved towards the agreeing wall clocks, in nanoseconds per second.
+/// Maximum speed of the gradual correction that moves cluster time towards the majority's wall clocks, in nanoseconds
+/// per second.
 const MAX_SLEW_PPB: i64 = 10_000;
-/// The approximate time in which a small difference from the agreeing wall clocks is corrected, in seconds.
+/// A small difference from the majority's wall clocks takes about this many seconds to correct.
 const SLEW_TIME_S: i64 = 100;
 /// Each update computes an error bound that is valid for this long. After that, the bound grows until the next update.
 pub const BOUND_VALIDITY_NS: i64 = 300 * MS;
@@ -61,7 +62,7 @@ pub const UPDATE_INTERVAL_NS: i64 = 100 * MS;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockIdentity {
     pub name: String,
-    /// Identifies the machine whose clock the node reads; 0 if unknown.
+    /// Identifies the machine that the node runs on, or 0 if unknown. Nodes on the same machine read the same clock.
     pub machine: u64,
     /// A random number that changes when the process restarts or when fault injection changes the clock's rate. Peers
     /// then discard their measurements of this clock.
@@ -75,10 +76,10 @@ pub struct WallClockView {
     pub voters: usize,
     /// The number of voters whose clock has answered recently, this node included.
     pub heard: usize,
-    /// The time of day on which a majority of wall clocks agrees, as a range of offsets from this machine's wall clock.
+    /// The time of day according to a majority of wall clocks, as a range of offsets from this machine's wall clock.
     pub agreement: Option<Interval>,
-    /// The wall clocks that contradict the majority. Each has the index of its peer, or `None` for this node, and the
-    /// clock's offset.
+    /// The wall clocks that contradict the majority, as `(peer index, clock offset)`. The index is `None` for this
+    /// node.
     pub falsetickers: Vec<(Option<usize>, i64)>,
 }
 
@@ -91,8 +92,8 @@ pub struct ClockSync {
     phase: Phase,
     view: WallClockView,
     reading: Reading,
-    /// The latest clock model. It is kept after the node has given it up, to detect whether cluster time jumps with the
-    /// next model.
+    /// The latest clock model, kept even after the node has left it. The node compares its next model with this one to
+    /// detect a jump of cluster time.
     last_model: Option<ClockModel>,
     /// Why this node is not synchronised.
     reason: Option<String>,
@@ -124,8 +125,8 @@ impl ClockSync {
         }
     }
 
-    /// Sets the members of the cluster: the voter sets of this node, and the name and the voter sets of each peer.
-    /// Keeps the measurements of peers that were members before.
+    /// Updates the cluster's membership. `votes` is the voter sets that contain this node. `peers` gives each peer's
+    /// name and voter sets. Peers that were already members keep their measurements.
     pub fn set_peers(&mut self, votes: VoterSets, peers: impl IntoIterator<Item = (String, VoterSets)>) {
         let named: Vec<(Option<String>, i64)> = std::mem::take(&mut self.view.falsetickers)
             .into_iter()
@@ -153,7 +154,7 @@ impl ClockSync {
             .collect();
     }
 
-    /// Returns the peer to which the probe with this nonce was sent.
+    /// Returns the index of the peer whose unanswered probe has this nonce.
     pub fn peer_by_nonce(&self, nonce: u64) -> Option<usize> {
         self.peers.iter().position(|peer| peer.is_probe_pending(nonce))
     }
@@ -296,8 +297,8 @@ impl ClockSync {
         }
         let by_ns = now.wall_ahead_ns() - last.wall_ahead_ns();
         if !now.is_in_step_with(&last) {
-            // The machine may have been suspended, which also makes the wall clock jump. Answers from before a
-            // suspension are out of date, so ignore them.
+            // A jump of the wall clock can also mean that the machine was suspended. Answers from before a suspension
+            // are out of date, so ignore all earlier answers.
             self.peers
                 .iter_mut()
                 .for_each(|peer| peer.ignore_earlier_answers(now.mono_ns));
@@ -313,7 +314,8 @@ impl ClockSync {
             .map_or_else(|| self.own.name.clone(), |peer| peer.name.clone())
     }
 
-    /// Returns whether peers may still rely on a clock model that this node announced before its restart.
+    /// Returns whether this process started less than `LEASE_EXPIRY_WAIT_NS` ago. If so, peers could still be relying
+    /// on a clock model that this node announced before its restart.
     fn may_have_promised(&self, now_ns: i64) -> bool {
         let since_ns = self.started_ns.map_or(0, |started_ns| now_ns - started_ns);
         since_ns < LEASE_EXPIRY_WAIT_NS

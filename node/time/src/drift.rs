@@ -7,7 +7,7 @@ use crate::{Interval, MAX_RATE_PPB, MAX_WANDER_PPB, SECOND, filter::Sample};
 
 /// Maximum number of samples kept.
 pub const MAX_SAMPLES: usize = 64;
-/// The age at which a sample is dropped.
+/// Samples older than this are dropped.
 const MAX_SAMPLE_AGE_NS: i64 = 64 * SECOND;
 /// The minimum time between two samples.
 pub const MIN_SAMPLE_SPACING_NS: i64 = SECOND;
@@ -60,8 +60,8 @@ impl Drift {
         false
     }
 
-    /// Drops samples that are more than `MAX_SAMPLE_AGE_NS` older than `now_ns`, because the clock's rate may have changed
-    /// since.
+    /// Drops the samples that are more than `MAX_SAMPLE_AGE_NS` old at `now_ns`. They could reflect an outdated clock
+    /// rate.
     pub fn drop_samples_before(&mut self, now_ns: i64) {
         let before = self.samples.len();
         while self
@@ -111,7 +111,7 @@ fn rate_bounds(samples: &VecDeque<Sample>) -> Option<Interval> {
             hi = hi.min(rate_ppb(later.offset.hi.saturating_sub(earlier.offset.lo), span_ns) + 1);
         }
     }
-    // Tolerate `lo` slightly above `hi`, which rounding or a slow change of the rate can cause.
+    // Accept a `lo` that is slightly above `hi`. Rounding or a slow change of the rate can cause this.
     (lo - hi <= 2 * MAX_WANDER_PPB).then(|| Interval::new(lo.min(hi), hi.max(lo)))
 }
 

@@ -17,17 +17,17 @@ use crate::{Interval, MAX_RATE_PPB, SECOND, drift_offset_ns};
 /// Maximum number of probes kept (RFC 5905: NSTAGE).
 pub const MAX_PROBES: usize = 8;
 
-/// Samples older than this are dropped, because the clocks may have drifted too far apart since.
+/// Samples older than this are dropped, because clock drift makes them too imprecise.
 const MAX_SAMPLE_AGE_NS: i64 = 30 * SECOND;
 
 /// The clock offset measured by one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// The time at which the answer arrived, by this node's monotonic clock.
+    /// When the answer arrived, by this node's monotonic clock.
     pub at_ns: i64,
     /// An interval that contains the other clock's offset at `at_ns`.
     pub offset: Interval,
-    /// The round trip time without the time that the peer took to answer.
+    /// The round trip time, minus the time between the peer receiving the probe and sending its answer.
     pub delay_ns: i64,
 }
 
@@ -40,7 +40,8 @@ impl Sample {
     /// answer arrived before the probe was sent.
     pub fn from_timestamps(t1: i64, t2: i64, t3: i64, t4: i64) -> Result<Self, ImpossibleTimestamps> {
         let (took, elsewhere) = (t4.saturating_sub(t1), t3.saturating_sub(t2));
-        // Allow a small contradiction, because the clocks may run at different rates or count only whole microseconds.
+        // Allow the peer's processing time to exceed the round trip time slightly. The two clocks can run at different
+        // rates, or count only whole microseconds.
         let slack = 1_000 + drift_offset_ns(took, MAX_RATE_PPB);
         if took < 0 || elsewhere < 0 || elsewhere > took.saturating_add(slack) {
             return Err(ImpossibleTimestamps);
@@ -53,7 +54,8 @@ impl Sample {
         })
     }
 
-    /// Returns the offset interval at the later time `now_ns`. It is wider, because the clocks may have drifted apart.
+    /// Returns the offset interval at the later time `now_ns`. The interval is widened by the possible drift since the
+    /// sample was taken.
     pub fn offset_at(&self, now_ns: i64, rate_ppb: Interval) -> Interval {
         self.offset
             .widened_by_drift((now_ns - self.at_ns).max(0), rate_ppb)
@@ -67,8 +69,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Adds a sample. If it contradicts the earlier samples, a clock has jumped: then drops the earlier ones and
-    /// returns `false`.
+    /// Adds a sample. If it contradicts the earlier samples, a clock has jumped. In that case, drops the earlier
+    /// samples and returns `false`.
     pub fn push(&mut self, sample: Sample, rate_ppb: Interval) -> bool {
         while self
             .samples

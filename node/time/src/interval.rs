@@ -57,7 +57,8 @@ impl Interval {
         Self::new(self.lo.saturating_sub(by), self.hi.saturating_add(by))
     }
 
-    /// Widens the interval for a value that has drifted for `age_ns`, at an unknown rate within `rate_ppb`.
+    /// Widens the interval by the possible drift during `age_ns`. The drift rate is unknown, but lies within
+    /// `rate_ppb`.
     #[must_use]
     pub fn widened_by_drift(self, age_ns: i64, rate_ppb: Self) -> Self {
         Self::new(

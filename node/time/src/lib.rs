@@ -44,8 +44,8 @@ pub const SECOND: i64 = 1_000 * MS;
 /// Maximum difference between the rates of two monotonic clocks, in parts per 10⁹. This is an assumption: real clocks
 /// differ far less, and injected drifts are less than half of it.
 pub const MAX_RATE_PPB: i64 = 2_500_000;
-/// Maximum change of a clock's rate during the minute over which the rate is measured, in parts per 10⁹. This is an
-/// assumption, too.
+/// Maximum change of a clock's rate within one minute (the window of the rate measurement), in parts per 10⁹. Like
+/// `MAX_RATE_PPB`, this is an assumption.
 pub const MAX_WANDER_PPB: i64 = 5_000;
 
 /// Returns the offset that accumulates in `span_ns` at a rate difference of `rate_ppb`.

@@ -1,5 +1,5 @@
-//! Finds the time on which most clocks agree, even if some clocks are wrong. Each clock gives an interval for the true
-//! time, and the result is the range where most intervals overlap.
+//! Finds the time that most clocks agree on, even if some clocks are wrong. Each clock contributes an interval for the
+//! true time, and the result is the range where most intervals overlap.
 //!
 //! The algorithm is from Marzullo, "Maintaining the Time in a Distributed System", 1984.
 

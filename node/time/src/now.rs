@@ -1,4 +1,4 @@
-//! The time of this machine, as the caller has read it.
+//! A reading of this machine's clocks. The caller supplies it, because this crate reads no clock.
 
 use crate::MS;
 
@@ -22,8 +22,8 @@ impl Now {
         self.wall_ns.saturating_sub(self.mono_ns)
     }
 
-    /// Returns whether both clocks have advanced by about the same amount since `before`. A time service may cause
-    /// small differences.
+    /// Returns whether the wall clock and the monotonic clock have advanced by about the same amount since `before`.
+    /// Tolerates the small adjustments of a time service such as NTP.
     pub fn is_in_step_with(&self, before: &Self) -> bool {
         let moved_ns = self.wall_ahead_ns().saturating_sub(before.wall_ahead_ns());
         let passed_ns = self.mono_ns.saturating_sub(before.mono_ns).max(0);

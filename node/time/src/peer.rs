@@ -13,7 +13,7 @@ use crate::{
     phi::Phi,
 };
 
-/// The time between probes at the start and after a clock jump, when a new measurement is needed soon.
+/// The short probe interval that is used after the start and after a clock jump, to get a new measurement quickly.
 const QUICK_PROBE_INTERVAL_NS: i64 = 25 * MS;
 /// At the start and after a clock jump, this many probes are sent [`QUICK_PROBE_INTERVAL_NS`] apart. Then the interval doubles with
 /// each probe, up to [`MAX_PROBE_INTERVAL_NS`].
@@ -38,9 +38,9 @@ struct PendingProbe {
 #[derive(Clone, Copy, Debug)]
 pub struct NewestAnswer {
     pub answer: ClockAnswer,
-    /// The time at which the answered probe was sent, by this node's monotonic clock.
+    /// When this node sent the probe, by its monotonic clock.
     pub asked_ns: i64,
-    /// The time at which the answer arrived, by this node's monotonic clock.
+    /// When the answer arrived, by this node's monotonic clock.
     pub at_ns: i64,
     next_after_ns: i64,
 }
@@ -61,7 +61,7 @@ pub enum DiscardReason {
 pub enum Outcome {
     Taken,
     Discarded(DiscardReason),
-    /// The answer belongs to no probe, or its timestamps are impossible.
+    /// The answer matches no pending probe, or its timestamps contradict each other.
     Refused,
 }
 
@@ -208,7 +208,7 @@ impl Peer {
         if self.drift.push(best) {
             return None;
         }
-        // The older samples are dropped, because they may have been measured at the old rate.
+        // Drop the older samples, because they could have been measured at the old rate.
         self.drift.clear();
         self.drift.push(sample);
         self.filter.clear();
@@ -234,13 +234,14 @@ impl Peer {
             .min(self.sent_ns.saturating_add(QUICK_PROBE_INTERVAL_NS));
     }
 
-    /// Ignores the answers to all earlier probes. Needed after one of this machine's clocks was set or stopped.
+    /// Ignores the answers to all probes sent before `now_ns`. Call it after one of this machine's clocks was set or
+    /// stopped.
     pub fn ignore_earlier_answers(&mut self, now_ns: i64) {
         self.ignored_before_ns = now_ns;
         self.probe_quickly();
     }
 
-    /// Returns true if the discarded measurements should be logged now, but at most once every `LOG_INTERVAL_NS`.
+    /// Rate-limits the log message about discarded measurements: returns true at most once every `LOG_INTERVAL_NS`.
     pub fn should_log(&mut self, now_ns: i64) -> bool {
         let should_log = self
             .logged_ns
@@ -286,8 +287,8 @@ impl Peer {
         Some(self.offset(now.mono_ns)?.shifted(apart_ns).widened(reading_ns))
     }
 
-    /// Returns the peer's cluster time minus this node's monotonic time. Returns `None` if the peer may soon change its
-    /// clock model.
+    /// Returns the peer's cluster time minus this node's monotonic time. Returns `None` if the peer does not currently
+    /// promise to keep its clock model.
     pub fn steady_model(&self, now_ns: i64) -> Option<Interval> {
         let heard = self.heard.filter(|_| self.is_fresh(now_ns))?;
         let AnnouncedCourse {
@@ -295,8 +296,8 @@ impl Peer {
         } = heard.answer.course.filter(|model| model.is_steady)?;
         let rate_ppb = i64::from(rate_ppb);
         let age = Interval::new((now_ns - heard.at_ns).max(0), (now_ns - heard.asked_ns).max(0));
-        // The age of the peer's answer was measured with this node's clock, which may run faster or slower than the
-        // peer's. So the age may be slightly wrong. Widen the result by the error that this can cause.
+        // This node measured the answer's age with its own clock, which can run faster or slower than the peer's. So
+        // the age can be slightly wrong. Widen the result to cover this error.
         let mistaken_ns = drift_offset_ns(drift_offset_ns(age.hi, MAX_RATE_PPB), rate_ppb).abs();
         Some(
             clock_model::peer_cluster_offset(self.offset(now_ns)?, ahead_ns, rate_ppb, age)
@@ -335,14 +336,15 @@ impl Peer {
         self.phi.phi_at(now_ns, self.heard?.next_after_ns)
     }
 
-    /// Returns φ, given that this process did not run for `starved_ns` since the peer's last message.
+    /// Returns φ, but does not count `starved_ns` as the peer's silence. `starved_ns` is how long this process did not
+    /// run since the peer's last message.
     pub fn suspicion_excluding_pause(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
         self.phi
             .phi_excluding_pause(now_ns, self.heard?.next_after_ns, starved_ns)
     }
 
-    /// Returns the true value of the peer's wall clock minus this node's. It is known only if both nodes run on the
-    /// same machine, because then only injected faults make their clocks differ.
+    /// Returns the exact offset of the peer's wall clock from this node's wall clock. Returns `None` unless both nodes
+    /// run on the same machine. There they read the same clock, so the offset comes only from injected faults.
     pub fn true_offset_ns(&self, now: &Now, machine: u64) -> Option<i64> {
         let answer = self.heard?.answer;
         let same = machine != 0 && machine == answer.machine;
@@ -354,10 +356,10 @@ impl Peer {
         )
     }
 
-    /// Compares the measured offset of the wall clocks with the true offset, and counts whether the measurement was
-    /// correct. Does nothing if the true offset is unknown.
+    /// Compares the measured offset of the wall clocks with the true offset, and counts the measurement as correct or
+    /// wrong. Does nothing if the true offset is unknown.
     ///
-    /// A small error is allowed, because injected drift may have changed the true offset since the measurement.
+    /// Tolerates a small error, because injected drift keeps changing the true offset after the measurement.
     pub fn check_against_true_offset(&mut self, now: &Now, machine: u64) {
         let (Some(truth_ns), Some(offset), Some(heard)) = (
             self.true_offset_ns(now, machine),
@@ -381,7 +383,7 @@ pub struct VoterSets(u8);
 pub(crate) const MAX_SETS: usize = 8;
 
 impl VoterSets {
-    /// `is_in` says for each voter set whether it contains the node.
+    /// Builds the value from one flag per voter set. A flag is true if that set contains the node.
     pub fn from_memberships(is_in: impl IntoIterator<Item = bool>) -> Self {
         let flags = is_in.into_iter().take(MAX_SETS).enumerate();
         Self(flags.fold(0, |votes, (set, is_in)| votes | (u8::from(is_in) << set)))
@@ -396,7 +398,7 @@ impl VoterSets {
     }
 }
 
-/// Creates the membership in a single voter set, which is all there is outside a membership change.
+/// Converts `is_voter` for the usual case of a single voter set. A second set exists only during a membership change.
 impl From<bool> for VoterSets {
     fn from(is_voter: bool) -> Self {
         Self::from_memberships([is_voter])

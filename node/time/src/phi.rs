@@ -13,8 +13,8 @@ pub const MAX_STORED_DELAYS: usize = 128;
 const MIN_ANSWERS: usize = 8;
 /// The minimum standard deviation. Without it, a short load peak on an idle machine would look like a failure.
 const MIN_STD_DEV_NS: i64 = 20 * MS;
-/// Maximum delay that is stored, in standard deviations. Longer delays are cut to this value. Otherwise, one long pause
-/// of the peer would make the detector notice the next pause too late.
+/// Stored delays are capped at this many standard deviations. Otherwise, one long pause of the peer would distort the
+/// statistics, and the detector would notice the next pause too late.
 const MAX_DELAY_STD_DEVS: f64 = 4.0;
 /// Maximum value of φ.
 pub const MAX_PHI: f64 = 99.0;
@@ -25,7 +25,7 @@ pub struct Phi {
     /// How late each answer was, in nanoseconds.
     late_ns: VecDeque<i64>,
     last_ns: Option<i64>,
-    /// The end of the last pause of this process in nanoseconds, if no answer has arrived since.
+    /// When this process last resumed from a pause, in nanoseconds. The next answer resets it to `None`.
     paused_until: Option<i64>,
 }
 
@@ -44,8 +44,8 @@ impl Phi {
         self.last_ns = Some(now_ns);
     }
 
-    /// Must be called after a pause of this process, which ended at `now_ns`. The peer's silence then counts from that
-    /// time. The delay of its next answer is ignored, because the peer did not cause it.
+    /// Call this when this process resumes from a pause at `now_ns`. The peer's silence is then measured from `now_ns`.
+    /// The delay of the peer's next answer is not stored, because the peer did not cause that delay.
     pub fn on_process_resumed(&mut self, now_ns: i64) {
         self.paused_until = Some(now_ns);
     }
@@ -71,8 +71,8 @@ impl Phi {
         self.phi_excluding_pause(now_ns, planned_ns, 0)
     }
 
-    /// Like [`Self::phi_at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not run
-    /// since the last answer, including the noted pauses.
+    /// Like [`Self::phi_at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not
+    /// run since the last answer. It includes the pauses reported to `on_process_resumed`.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"

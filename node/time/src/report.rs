@@ -74,8 +74,9 @@ impl ClockSync {
         self.ahead_warning(own_ns)
     }
 
-    /// Returns a warning if cluster time is far ahead of the wall clocks. Cluster time is set back once a majority of
-    /// the nodes has detected this. Nodes of older releases never detect it.
+    /// Returns a warning if cluster time is far ahead of the wall clocks. The cluster sets its time back once a
+    /// majority of the nodes has detected the problem. Nodes of older releases never detect it, so they can block the
+    /// correction.
     fn ahead_warning(&self, own_ns: i64) -> Option<String> {
         let wall_lead_ns = own_ns.saturating_add(self.view().agreement?.middle());
         (wall_lead_ns < -STEP_THRESHOLD_NS).then(|| {

@@ -19,11 +19,11 @@ use crate::{
 /// Maximum length of the answer to `AUTH`, in bytes. A longer answer fails the login.
 const MAX_ANSWER_BYTES: usize = 1_024;
 
-/// The TLS settings and the credentials with which a program connects to nodes. The default has neither.
+/// The TLS settings and the credentials for connecting to nodes. The default connector uses no TLS and does not log in.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     tls: Option<Arc<ClientConfig>>,
-    /// When the first of the trusted certificate authorities expires.
+    /// The earliest expiry among the trusted certificate authorities.
     ca_expiry: Option<Arc<Expiry>>,
     is_tls_optional: bool,
     /// See [`Self::never_in_clear`].
@@ -44,7 +44,7 @@ impl Connector {
         })
     }
 
-    /// Returns when the first of the trusted certificate authorities expires.
+    /// Returns the earliest expiry among the trusted certificate authorities.
     pub fn ca_expiry(&self) -> Option<Expiry> {
         self.current().ca_expiry.as_deref().cloned()
     }
@@ -66,7 +66,8 @@ impl Connector {
         }
     }
 
-    /// Without TLS, sends the password only to a loopback address, whatever a node answers.
+    /// Never sends the password unencrypted, except to a loopback address. This holds even if the node answers that it
+    /// has no TLS.
     #[must_use]
     pub fn never_in_clear(self) -> Self {
         Self {
@@ -75,8 +76,8 @@ impl Connector {
         }
     }
 
-    /// Sets whether a node that offers no TLS is used without TLS and without a login. This is only for the time in
-    /// which a cluster turns TLS on.
+    /// If `is_optional` is true, the connector also accepts a node that offers no TLS, and then does not log in. Use
+    /// this only while a cluster is switching to TLS.
     #[must_use]
     pub fn tls_optional(self, is_optional: bool) -> Self {
         Self {
@@ -92,8 +93,8 @@ impl Connector {
         *self.successor.write() = Some(newer);
     }
 
-    /// Treats a refused login or certificate as worth a retry while `is_changing` reports that new settings are about to be
-    /// loaded.
+    /// While `is_changing` returns true, reports a refused login or certificate as a temporary error, so that the
+    /// caller retries. `is_changing` should return true when new settings are about to be loaded.
     #[must_use]
     pub fn expecting_changes(self, is_changing: fn() -> bool) -> Self {
         Self {
@@ -123,8 +124,8 @@ impl Connector {
 
     /// Returns how many round trips [`Self::open_and_log_in`] takes.
     pub fn round_trips(&self) -> u32 {
-        // A password that may be sent without TLS costs two more round trips: one to ask the node whether it accepts
-        // such a password, and one to open a new connection afterwards.
+        // If sending the password without TLS is allowed, count two more round trips. The first asks the node whether
+        // it accepts an unencrypted password. The second opens a new connection.
         let asking = 2 * u32::from(self.may_send_in_clear());
         1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some()) + asking
     }
@@ -150,7 +151,8 @@ impl Connector {
         }
     }
 
-    /// Returns the credentials to send on `stream`. Fails if others on the network could read them.
+    /// Returns the credentials to send on `stream`. Fails if they would travel unencrypted to an address other than
+    /// loopback.
     pub fn credentials_for(&self, stream: &Stream) -> io::Result<Option<&Credentials>> {
         match (stream, &self.credentials) {
             (Stream::Plain(_), _) if self.is_tls_optional => Ok(None),
@@ -192,8 +194,8 @@ impl Connector {
         match String::from_utf8_lossy(&answer).trim_end() {
             // Accept `ERR unknown` too: a node without `tls:` has no users, and does not know the verb `AUTH`.
             "OK authenticated" | "ERR unknown" => Ok(stream),
-            // Do not quote an answer that contains `AUTH`, because a server that is not a Wiber node may echo the
-            // login.
+            // Keep an answer that contains `AUTH` out of the error message. A server that is not a Wiber node could
+            // have echoed the login, including the password.
             line if line
                 .split(|c: char| !c.is_ascii_alphabetic())
                 .any(|word| word.eq_ignore_ascii_case("AUTH")) =>

@@ -1,7 +1,7 @@
-//! A user's name and password, and their forms in the line protocol, in HTTP and in `cluster.yaml`.
+//! A user's name and password, and their encodings in the line protocol, in HTTP and in `cluster.yaml`.
 //!
-//! Nobody can guess a long random password from its hash, so plain SHA-256 is enough for it. A password that a person has
-//! chosen gets a salt and a slow hash, PBKDF2 (RFC 8018).
+//! A long random password is hashed with plain SHA-256, because nobody can guess it from its hash. A password chosen by
+//! a person is salted and hashed with the slow PBKDF2 (RFC 8018).
 
 use std::{
     fmt::{self, Write as _},
@@ -24,7 +24,7 @@ pub struct Credentials {
     password: String,
 }
 
-/// A name or a password that no user can have.
+/// The error for an invalid user name or password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CredentialsError {
@@ -80,8 +80,8 @@ impl Credentials {
         format!("pbkdf2-sha256:{rounds}:{salt}:{}", hex(&hash))
     }
 
-    /// Returns whether the password matches `hash`, which may be a SHA-256 or a PBKDF2 hash. Takes as long as computing the
-    /// hash.
+    /// Returns whether the password matches `hash`, which is either a SHA-256 or a PBKDF2 hash. This computes the hash,
+    /// so it is slow for PBKDF2.
     pub fn has_hash(&self, hash: &str) -> bool {
         // The comparison need not take constant time, because it compares hashes: its timing can reveal at most the
         // hash, not the password. For a salted hash, the timing reveals nothing to somebody who lacks the salt.

@@ -62,8 +62,8 @@ impl Expiry {
         })
     }
 
-    /// Returns a warning if the certificate has expired or expires within 30 days. The text changes once a day. `owner`
-    /// names the certificate's holder in the text.
+    /// Returns a warning if the certificate has expired or expires within 30 days. The text counts the remaining days,
+    /// so it changes once a day. `owner` names the certificate's holder in the text.
     pub fn warning(&self, owner: &str) -> Option<String> {
         let left_s = self.at_s.saturating_sub(UnixTime::now().as_secs());
         let when = match left_s.div_ceil(DAY_S) {

@@ -4,9 +4,9 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// Returns whether a certificate or a password was refused, so that another attempt would fail as well.
+/// Returns whether `error` says that a certificate or a password was refused. A retry would then fail as well.
 pub fn is_denied(error: &io::Error) -> bool {
-    // Exclude errors from the operating system, which uses the same kind for a connection that a firewall blocks.
+    // Exclude errors from the operating system. It also reports `PermissionDenied` when a firewall blocks a connection.
     error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
 }
 
@@ -33,7 +33,7 @@ pub fn explain(error: io::Error) -> io::Error {
     }
 }
 
-/// Returns whether the handshake failed as it does at a port without TLS.
+/// Returns whether this handshake error suggests that the port does not speak TLS.
 pub(crate) fn is_plain_port(error: &io::Error) -> bool {
     matches!(
         tls_error(error),

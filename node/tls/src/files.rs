@@ -16,7 +16,7 @@ use rustls::{
 
 use crate::expiry::Expiry;
 
-/// A file with certificates or with a key that cannot be used.
+/// The error for an unusable certificate file or key file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {reason}", path.display())]
 pub struct TlsError {
@@ -33,8 +33,8 @@ impl TlsError {
     }
 }
 
-/// Returns the configuration of a server that asks its clients for no certificate. The file `cert` contains the
-/// server's certificate, followed by any intermediate certificates. Also returns when they expire.
+/// Returns a TLS server configuration without client authentication, and the expiries of its certificates. The file
+/// `cert` contains the server's certificate, followed by any intermediate certificates.
 pub fn server_config(cert: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Vec<Expiry>), TlsError> {
     let own = certified_key(cert, key)?;
     let expiries = Expiry::of_chain(&own.cert, cert, "renew it");
@@ -119,7 +119,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 fn read(path: &Path, what: &str) -> Result<Vec<u8>, TlsError> {
     let bytes = std::fs::read(path)
         .map_err(|error| TlsError::new(path, format!("cannot read the {what}: {error}")))?;
-    // Remove all byte order marks, because a file that was concatenated from several can have one before each part.
+    // Remove all byte order marks, not only the first. If several files were concatenated, each part can start with a
+    // mark.
     Ok(String::from_utf8_lossy(&bytes)
         .replace('\u{feff}', "")
         .into_bytes())

@@ -26,7 +26,8 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Reads the three PEM files. Fails if others who connect to `host` would refuse the certificate. Blocks the thread.
+    /// Reads the three PEM files. Fails if a client or node that connects to `host` would refuse the certificate.
+    /// Blocks the thread.
     pub fn load(ca: &Path, cert: &Path, key: &Path, host: &str) -> Result<Self, TlsError> {
         let ((roots, ca_expiry), own) = (files::read_root_store(ca)?, files::certified_key(cert, key)?);
         let of_servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), files::provider())
@@ -56,7 +57,7 @@ impl NodeTls {
         })
     }
 
-    /// Returns whether a node that has shown these certificates would be accepted now.
+    /// Returns whether `chain`, the certificates that another node has presented, would pass verification now.
     pub fn accepts(&self, chain: &Chain) -> bool {
         chain.0.split_first().is_some_and(|(leaf, rest)| {
             self.of_clients
@@ -88,7 +89,7 @@ impl NodeTls {
     }
 }
 
-/// Returns whether a certificate can name this host.
+/// Returns whether `host` is a valid DNS name or IP address, so that a certificate can be issued for it.
 pub fn can_name(host: &str) -> bool {
     ServerName::try_from(host).is_ok()
 }

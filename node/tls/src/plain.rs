@@ -1,5 +1,5 @@
-//! Asks a node on another machine whether it has users but no TLS, so that the password must be sent unencrypted. Each
-//! question uses its own connection.
+//! Asks a node on another machine whether it has users but no TLS. In that case, the password must be sent unencrypted.
+//! Each question uses its own connection.
 
 use std::{io, sync::Once};
 
@@ -14,7 +14,7 @@ use crate::failure::{denied_error, needs_tls_error};
 const MAX_ANSWER_BYTES: u64 = 256;
 /// An empty TLS record.
 const TLS_START: &[u8] = &[22, 3, 1, 0, 0];
-/// The fatal alert `handshake_failure` (RFC 8446, section 6), with which a node without TLS answers a TLS record.
+/// The fatal alert `handshake_failure` (RFC 8446, section 6). A node without TLS sends it in reply to a TLS record.
 pub const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
 
 /// Asks the node at the other end of `socket` whether to send the password without TLS. Returns a new connection to
@@ -35,8 +35,8 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
     } else if first.starts_with(b"ERR unauthorized") {
         return Err(needs_tls_error());
     } else {
-        // The node accepts this machine without a login. Still check whether it has users, because a login would limit
-        // the client to its user's rights.
+        // The node accepts this machine without a login. Check anyway whether the node has users. If it does, the
+        // client should log in, so that only its user's rights apply.
         match ask(format!("AUTH {user}\n").as_bytes()).await? {
             line if line.starts_with(b"ERR unauthorized: wrong user") => {
                 ask(TLS_START).await? == NO_TLS_ALERT
@@ -60,7 +60,8 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
     Ok((socket, takes_password))
 }
 
-/// Returns the error for an answer that must not be quoted, because it may repeat the login.
+/// Returns the error for an unexpected answer. The error does not quote the answer, because the answer could echo the
+/// login.
 pub(crate) fn not_a_node_error() -> io::Error {
     io::Error::other("the answer is not that of a node; is this the client port?")
 }

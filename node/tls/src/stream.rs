@@ -67,8 +67,8 @@ impl AsyncRead for Stream {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
             Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf).map(|read| match read {
-                // Treat a close without a TLS shutdown as a normal end, because many programs do that. Lines, frames
-                // and HTTP bodies mark their own ends, so a truncated one is still detected.
+                // Treat a close without a TLS shutdown as a normal end, because many programs skip the shutdown.
+                // Truncated data is still detected, because lines, frames and HTTP bodies mark their own ends.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
                 read => read,
             }),

@@ -62,9 +62,9 @@ impl AttentionItem {
     }
 }
 
-/// The ids of the jobs that a group's problems (harms) refer to, by queue and offset. Reports contain no job ids,
-/// because every role may read reports. So a caller with the right to see ids looks them up separately. If an id is
-/// empty or missing, the text says "a job".
+/// Maps `(queue, offset)` to the job id, for the jobs that a group's problems (harms) mention. Reports contain no job
+/// ids, because every role is allowed to read reports. So a caller with the right to see ids looks them up separately.
+/// If an id is empty or missing, the description says "a job".
 pub type JobIds = BTreeMap<(String, u64), String>;
 
 impl Attention {
@@ -186,7 +186,7 @@ pub fn mentioned_job_offset(harm: Harm, of: &Progress) -> Option<u64> {
 }
 
 /// Describes one problem (harm) of a group. For a queue, the text mentions neither offsets nor dead letters. `id` is
-/// the id of the [`mentioned_job_offset`].
+/// the id of the job at [`mentioned_job_offset`].
 pub fn describe_harm(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
     let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
     let job = match (mentioned_job_offset(harm, of), id) {
@@ -240,7 +240,7 @@ pub fn describe_lane_wait(group: &str, why: LaneWait) -> String {
     }
 }
 
-/// Says how many jobs wait, and for which limit.
+/// Describes the backlog: how many jobs wait, and which limit holds them back.
 pub fn describe_backlog(group: &str, of: &Progress) -> String {
     let limit = of
         .held_by

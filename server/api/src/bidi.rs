@@ -1,13 +1,15 @@
-//! Keeps users' text from reordering the words around it (Unicode's bidirectional algorithm, UAX 9).
+//! Prevents right-to-left text from users from reordering the surrounding words (Unicode's bidirectional algorithm, UAX
+//! 9).
 //!
-//! The element `<bdi>` is not enough: a stray U+2069 ends its isolation, and titles and labels have no elements.
+//! The HTML element `<bdi>` is not enough. A stray U+2069 ends its isolation, and titles and labels cannot contain
+//! elements.
 
 const ISOLATE: char = '\u{2068}';
 const END_OF_ISOLATE: char = '\u{2069}';
 
-/// Returns `text` in a form that is safe to insert into any sentence. Characters that force a direction become `�`, and each
-/// line with right-to-left letters is isolated. All other text is unchanged. The input may contain the result of an earlier
-/// call.
+/// Returns `text` in a form that is safe to insert into any sentence. Replaces characters that force a direction with
+/// `�`, and isolates each line that has right-to-left letters. All other text is unchanged. It is safe to pass text
+/// that contains the result of an earlier call.
 pub fn isolate_bidi(text: &str) -> String {
     let lines: Vec<_> = text.split('\n').map(isolated_line).collect();
     lines.join("\n")
@@ -27,8 +29,8 @@ fn isolated_line(line: &str) -> String {
                 letter
             }
             '\r' if open > 0 => ' ',
-            // Replace two kinds of characters. Those up to U+2029 end a paragraph, and would thereby end the
-            // surrounding isolate. The others force a direction, or begin or end an isolate.
+            // Replace two kinds of characters. The characters up to U+2029 end a paragraph, which would also end the
+            // surrounding isolate. The remaining characters force a direction, or begin or end an isolate.
             '\u{1c}'..='\u{1e}' | '\u{85}' | '\u{2029}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '�',
             _ => letter,
         });

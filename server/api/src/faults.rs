@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use wiber_protocol::status::Fault;
 
-/// The topic to which a scenario publishes.
+/// Scenarios publish their messages to this topic.
 pub const TOPIC: &str = "fault-studio";
 pub const PUBLISH_INTERVAL_MS: u64 = 500;
 /// The number of publishes after a scenario's faults are healed, for comparison.
 pub const PUBLISHES_AFTER_HEALING: usize = 4;
-/// The maximum duration of a scenario. A scenario that exceeds this or one of the following limits is refused.
+/// The maximum duration of a scenario. A scenario is refused if it exceeds this limit, `MAX_FAULTS` or
+/// `MAX_TEXT_CHARS`.
 pub const MAX_SECONDS: u64 = 60;
 pub const MAX_FAULTS: usize = 256;
 pub const MAX_TEXT_CHARS: usize = 1_000;

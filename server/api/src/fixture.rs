@@ -80,8 +80,8 @@ pub fn raft_id(id: &str) -> RaftId {
     RaftId(id.trim_start_matches('n').parse().unwrap_or(0))
 }
 
-/// Makes the first `voters` nodes of `ids` voters and the others learners. Every live node of `nodes` knows this
-/// membership.
+/// Sets a membership on every live node of `nodes`. The first `voters` names in `ids` are voters, and the rest are
+/// learners.
 pub fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) {
     let member = |(place, id): (usize, &&str)| MemberStatus {
         id: (*id).into(),
@@ -103,7 +103,8 @@ pub fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) {
     }
 }
 
-/// Makes the requests of the node at `from` to the node `to` go unanswered, although the connection stays open.
+/// Simulates a cut link: the requests from `nodes[from]` to the node named `to` get no answer, but the connection stays
+/// open.
 pub fn cut_link(nodes: &mut [NodeView], from: usize, to: &str) {
     let peers = nodes[from].status.iter_mut().flat_map(|status| &mut status.peers);
     for peer in peers.filter(|peer| peer.id == to) {
@@ -111,7 +112,8 @@ pub fn cut_link(nodes: &mut [NodeView], from: usize, to: &str) {
     }
 }
 
-/// Gives the node a different data folder, so that the cluster member with the same name is another process.
+/// Changes the node's Raft id, as if it ran with a different data folder. The node then no longer counts as the cluster
+/// member with the same name.
 pub fn with_other_folder(mut node: NodeView) -> NodeView {
     if let Some(status) = &mut node.status {
         status.raft_id = RaftId(900);
@@ -183,7 +185,7 @@ pub fn one_wrong_clock() -> Vec<NodeView> {
     nodes
 }
 
-/// Returns three nodes of which only n1 runs, so that there is no majority of clocks.
+/// Returns three nodes. Only n1 runs, so there is no majority of clocks.
 pub fn unsynchronised() -> Vec<NodeView> {
     let mut n1 = live_node("n1", Role::Candidate, 8);
     if let Some(status) = &mut n1.status {

@@ -1,4 +1,5 @@
-//! The JSON of `/api/goals`: the scenes that show Wiber's goals on the real cluster, and what their runs observed.
+//! The JSON of `/api/goals`: the scenes that demonstrate Wiber's goals on the real cluster, and the results of running
+//! them.
 
 mod cast;
 
@@ -20,7 +21,7 @@ pub enum Scene {
 }
 
 impl Scene {
-    /// The names in addresses, requests and topics, in the order of the variants.
+    /// All scenes in the order of the variants, each with the name that identifies it in URLs, requests and topics.
     pub const ALL_WITH_NAMES: [(&str, Self); 5] = [
         ("detection", Self::Detection),
         ("recovery", Self::Recovery),
@@ -100,7 +101,8 @@ pub struct SceneFindings {
     pub received: Vec<Vec<SeenMessage>>,
 }
 
-/// The windows of the subscribers in the scene `reordering`. 0 stands for a subscription in the order of the log.
+/// The reordering window of each subscriber in the scene `reordering`. A subscriber with the window 0 receives the
+/// records in log order.
 pub const WINDOWS_MS: [u64; 7] = [0, 50, 100, 200, 400, 600, 1_000];
 
 /// A row of observed values, which the page shows side by side.

@@ -7,12 +7,12 @@ use crate::{
     words::{NBSP, ahead_or_behind},
 };
 
-/// Returns whether the node's last status says that it accepts faults of links and disk.
+/// Returns whether the node accepts injected link and disk faults, according to its last status.
 pub fn accepts_faults(node: &NodeView) -> bool {
     node.status.as_ref().is_some_and(|status| status.faults.is_some())
 }
 
-/// Returns all faults of the node. They end with its process.
+/// Returns all faults that are injected into the node. They disappear when the node's process ends.
 pub fn faults_of(node: &NodeView) -> Vec<Fault> {
     let mut faults = Vec::new();
     if node.frozen {

@@ -1,4 +1,4 @@
-//! The socket on which the page gets the view: its frames, and how often they come.
+//! The WebSocket that sends the cluster view to the page: its frames, and how often they are sent.
 
 pub mod codec;
 pub mod pace;

@@ -1,8 +1,9 @@
-//! Compares the logs of two nodes by their terms. Pure.
+//! Compares the logs of two nodes by their terms. Does no I/O.
 //!
-//! If two logs have an entry with the same index and term, they are equal up to that entry (Ongaro and Ousterhout,
-//! "In Search of an Understandable Consensus Algorithm", 5.3). So they diverge where their newest common term ends
-//! first. The lengths of the logs alone say nothing.
+//! If two logs have an entry with the same index and term, they are equal up to that entry (Ongaro and Ousterhout, "In
+//! Search of an Understandable Consensus Algorithm", 5.3). So this module finds the newest term that both logs contain.
+//! The logs diverge after the shorter of their two runs of that term. Comparing only the lengths of the logs would not
+//! show this.
 
 use wiber_protocol::status::{NodeStatus, Role, TermRun};
 
@@ -46,11 +47,12 @@ fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
     })
 }
 
-/// Returns the uncommitted entries of `status` that are missing from `log`. `term` is the term of the node that has `log`.
+/// Returns the uncommitted entries that the node of `status` has and another node lacks. `log` and `term` are that
+/// other node's log and current term.
 fn entries_missing_from(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
     let shared = last_shared_index(&terms(status), log)?.max(status.commit_index);
-    // Entries count as missing only if the log of `status` ends in a term before `term`. If it ends in the same term
-    // and is longer than `log`, its report is just the newer one.
+    // Entries count as missing only if the log of `status` ends in a term before `term`. If that log ends in `term` and
+    // is longer than `log`, then `status` was merely reported later.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
         first_index: shared + 1,
         count: status.last_log_index - shared,
@@ -67,7 +69,7 @@ pub fn discarded_entries(before: &NodeStatus, after: &NodeStatus) -> Option<Entr
     entries_missing_from(&terms(after), after.term, before)
 }
 
-/// The log with which the others are compared: the leader's, or else the most up-to-date one.
+/// The log that all other logs are compared with. It is the leader's log or, without a leader, the most up-to-date log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReferenceLog {
     terms: Vec<TermRun>,
@@ -103,8 +105,8 @@ impl ReferenceLog {
         self.last_index.saturating_sub(shared.max(status.commit_index))
     }
 
-    /// Returns the node's entries that the leader will replace. Returns `None` without a leader, because any entry may
-    /// then still be committed.
+    /// Returns the node's entries that the leader will replace. Returns `None` without a leader, because any entry
+    /// could then still be committed.
     pub fn entries_to_be_replaced(&self, status: &NodeStatus) -> Option<Entries> {
         entries_missing_from(&self.terms, self.led_term?, status)
     }
@@ -115,7 +117,8 @@ mod tests {
     use super::*;
     use crate::fixture::{at_positions, live_node};
 
-    /// Returns a node whose entries from 1 on have the terms `digits`. Like an older version, it reports only its tail.
+    /// Returns a node with one log entry for each digit of `digits`, starting at index 1. The digit is the entry's
+    /// term. The node reports only its tail, as an older version does.
     fn node(role: Role, term: u64, digits: &str) -> NodeView {
         let mut node = at_positions(live_node("n1", role, term), [1, 1, 1, digits.len() as u64]);
         let tail = &mut node.status.as_mut().unwrap().tail;

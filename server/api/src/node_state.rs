@@ -138,8 +138,8 @@ pub fn node_names_in_state(nodes: &[NodeView], state: NodeState) -> Vec<&str> {
     nodes.map(|node| node.id.as_str()).collect()
 }
 
-/// A summary of the cluster. Members are counted by their Raft ids, so that a process with a member's name and another
-/// data folder does not count as this member.
+/// A summary of the cluster. Members are identified by their Raft ids. So a process that has a member's name but a
+/// different data folder does not count as that member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
     /// Names of all nodes on the page, members or not.
@@ -160,7 +160,7 @@ pub struct ClusterSummary {
     pub leader: Option<String>,
     /// The leader's term. Without a leader, the highest term that a live member reports.
     pub term: u64,
-    /// The facts from which `verdict` is computed. They are also used to predict the effect of further failures.
+    /// The input for `verdict`. It is also used to predict the effect of further failures.
     pub quorum: Quorum,
     pub verdict: Verdict,
 }
@@ -206,7 +206,7 @@ impl ClusterSummary {
         self.voters / 2 + 1
     }
 
-    /// Returns whether some node has a majority, or can get one by an election.
+    /// Returns whether a leader has a majority, or some node could still win an election.
     pub fn has_quorum(&self) -> bool {
         self.verdict.outlook != Outlook::NoMajority
     }
@@ -226,8 +226,8 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     };
     let (mut statuses, mut down) = (Vec::new(), Vec::new());
     for node in nodes {
-        // A live process that is deposed or takes no part in the cluster counts as down. This also holds for a process
-        // with a member's name but another data folder, because the real member cannot be running then.
+        // A live process counts as down if it is deposed or takes no part in the cluster. This includes a process with
+        // a member's name but a different data folder, because the real member cannot be running at the same time.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
         if node.frozen || node.repair.is_some() || takes_no_part || !node.is_up() {
             down.push(node.id.as_str());
@@ -316,7 +316,7 @@ mod tests {
         assert!(!ClusterSummary::default().has_quorum());
     }
 
-    /// Returns the numbers of voters, of live ones, and of those that may fail.
+    /// Returns `(voters, live voters, further failures that the cluster tolerates)`.
     fn voter_counts(nodes: &[NodeView]) -> (usize, usize, usize) {
         let summary = ClusterSummary::of_nodes(nodes);
         (summary.voters, summary.alive.len(), summary.verdict.may_fail)

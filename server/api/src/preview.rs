@@ -5,14 +5,14 @@ use std::{borrow::Cow, fmt::Write as _, ops::Range};
 use serde::{Deserialize, Serialize};
 use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
 
-/// A preview has at most this many bytes of the body, and as many of the headers.
+/// A preview shows at most this many bytes of the body. The same limit applies separately to the headers.
 pub const PREVIEW_BYTES: usize = 400;
 /// A match within this many bytes of the start is visible in a row of the list. For a later match, the preview starts
 /// `VISIBLE_BYTES / 2` bytes before the match.
 const VISIBLE_BYTES: usize = 40;
 /// The preview of a binary body shows this many bytes.
 const BINARY_PREVIEW_BYTES: usize = 16;
-/// Maximum number of levels of JSON escaping through which a search finds text.
+/// A search decodes at most this many levels of JSON escaping, for JSON nested in JSON strings.
 const MAX_NESTING: usize = 3;
 
 /// The matching records in a range of offsets.
@@ -115,7 +115,7 @@ pub fn header_lines(record: &RecordDetails) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the part of `text` around `found`, or else its start.
+/// Returns an excerpt of `text` that shows the match `found`. Without a match, returns the start of `text`.
 pub fn excerpt(text: &str, found: Option<Range<usize>>) -> String {
     let late = found.filter(|found| found.start > VISIBLE_BYTES);
     let start = late.map_or(0, |found| {
@@ -159,7 +159,7 @@ impl Needle {
         (text.into(), found)
     }
 
-    /// Returns the bytes of the first match.
+    /// Returns the byte range of the first match in `text`.
     pub fn find(&self, text: &str) -> Option<Range<usize>> {
         let start = if self.is_empty() {
             0
@@ -195,7 +195,8 @@ fn decode_escape(text: &str) -> Option<(char, usize)> {
     Some((sign, sign.len_utf16() * 6 - 1))
 }
 
-/// Converts to lower case, except for the few letters whose length would change. So positions stay valid.
+/// Converts to lower case, but keeps the few letters whose lower case has a different UTF-8 length. So byte positions
+/// in the result are also valid in `text`.
 fn fold_case(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();

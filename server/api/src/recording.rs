@@ -1,8 +1,8 @@
-//! A recording: the feed of the cluster view, kept so that a page can show any of its frames again.
+//! A recording stores the feed of the cluster view, so that a page can replay any frame.
 //!
 //! A [`Recorder`] writes the frames into *blocks*. Each block begins with a snapshot and is compressed separately. So a
-//! [`Cursor`] decodes only one block for a jump, however long the recording is. A file is untrusted input: `file.rs` has
-//! its layout, and `validation.rs` what it may contain.
+//! [`Cursor`] decodes only one block for a jump, however long the recording is. A recording file is untrusted input.
+//! `file.rs` defines its layout, and `validation.rs` checks its contents.
 
 mod block;
 mod cursor;
@@ -29,7 +29,7 @@ pub use self::{
     recorder::Recorder,
 };
 
-/// The version of the file format. It rises when an older page would show a file wrongly.
+/// The version of the file format. Increase it for any change that an older page would display incorrectly.
 pub const VERSION: u32 = 1;
 /// The end of a file's name, without the dot.
 pub const EXTENSION: &str = "wiber";
@@ -70,7 +70,7 @@ pub struct RecordingMetadata {
     pub lesson: Option<Lesson>,
 }
 
-/// A period for which the recording holds less data than the live feed had. Its times use the same clock as
+/// A period that was recorded incompletely: some data of the live feed is missing. Its times use the same clock as
 /// [`Recording::times_ms`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncompletePeriod {
@@ -147,7 +147,8 @@ impl Recording {
         &self.head.marks
     }
 
-    /// Answers like `GET /api/trace/election`: with the election of `term`, or the newest one.
+    /// Returns the same document as `GET /api/trace/election`: the election of `term`, or the newest election if `term`
+    /// is `None`.
     pub fn election(&self, term: Option<u64>) -> ElectionTrace {
         let stories = || self.metadata().elections.iter().rev();
         ElectionTrace {

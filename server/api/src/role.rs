@@ -1,6 +1,6 @@
 //! The roles of the users who log in with a token.
 
-/// What the holder of a token may do. Each role includes the ones before it.
+/// The permissions of a token's holder. Each role includes all permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UserRole {
     /// May see the state of the cluster, but no message.
@@ -26,7 +26,7 @@ impl UserRole {
         Self::ALL.into_iter().find(|role| role.name() == name)
     }
 
-    /// Returns a sentence that tells users what they may do.
+    /// Returns a sentence that explains this role's permissions to the user.
     pub fn explanation(self) -> &'static str {
         match self {
             Self::Look => {

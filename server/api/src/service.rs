@@ -27,12 +27,12 @@ pub type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServiceErr
 /// The operations that the gateway can perform on the cluster. Server functions get the gateway's implementation
 /// from the Leptos context, as `Arc<dyn ClusterService>`.
 pub trait ClusterService: Send + Sync + 'static {
-    /// Returns the current view of the cluster, from which the server renders the page.
+    /// Returns the current view of the cluster. The server renders the page from this view.
     fn view(&self) -> ClusterView;
     fn start_cluster(&self) -> ServiceFuture<'_, StartReport>;
     fn act(&self, node: String, action: NodeAction) -> ServiceFuture<'_, ActionReport>;
-    /// Adds, removes or replaces a member. Returns when the change is complete, which takes as long as a new member
-    /// needs to copy the log.
+    /// Adds, removes or replaces a member. Returns only when the change is complete, so the call waits while a new
+    /// member copies the log.
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport>;
     /// Injects a clock fault into a node. Returns the fault that is now in effect.
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault>;

@@ -1,8 +1,8 @@
-//! Finds the jobs that have become slow, and the deploy since which they are slow.
+//! Finds the jobs that have become slow, and the deploy that coincides with the slowdown.
 //!
-//! For each job name, the last day is divided into levels of running time (`levels.rs`). The name is slow if its newest
-//! level is at least twice as high as the usual level before the rise. A new version is reported only if it was deployed at
-//! the time of the rise.
+//! For each job name, `levels.rs` divides the last day into levels: time ranges with about the same running time. A
+//! name counts as slow if the running time of its newest level is at least twice the usual running time before the
+//! rise. A new version is reported only if it was deployed at the time of the rise.
 
 mod levels;
 #[cfg(test)]
@@ -18,22 +18,22 @@ use crate::words::as_float;
 
 const MIN_FACTOR: f64 = 2.0;
 const MIN_INCREASE_MS: f64 = 100.0;
-/// The minimum increase of the running time that counts as a slowdown without a deploy. A busy machine or a slow disk
-/// can add this much to any job.
+/// Without a deploy, the running time must increase by at least this much to count as a slowdown. A busy machine or a
+/// slow disk can add this much to any job.
 const BUSY_MACHINE_MS: f64 = 250.0;
-/// The minimum duration of a rise, and of the history before it. A shorter rise is only a spike, and a shorter history is a
-/// single burst of jobs. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS` applies instead.
+/// A rise must last at least this long, or it is only a spike. The history before the rise must also be this long, or
+/// it is only a single burst of jobs. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS` applies instead.
 const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
-/// The first worker of a version may join this long before the rise.
+/// A deploy still explains a rise if the version's first worker joined up to this long before the rise.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
 /// A deploy still explains a rise if it comes up to this long after the rise's estimated time. During a deploy, this
 /// much time can pass without any job ending, so the rise can seem to start before the new version.
 const DEPLOY_GAP_MS: i64 = 120_000;
 /// An intermediate level that is shorter than this counts as part of the rise, as in a rolling deploy.
 const MAX_RAMP_MS: i64 = 900_000;
-/// A level counts as the usual level, whatever came before it, once it has this many attempts and has lasted for
-/// `SETTLED_MS`.
+/// A level counts as the usual running time once it has this many attempts and has lasted for `SETTLED_MS`. Earlier
+/// levels then no longer matter.
 const SETTLED_ATTEMPTS: u64 = 30;
 const SETTLED_MS: i64 = 3_600_000;
 /// A name has recovered when this many of its newest attempts were fast.
@@ -137,7 +137,7 @@ impl RunningTime {
     }
 }
 
-/// Finds the rise that has led to the last of `levels`.
+/// Finds the rise in running time that led to the last of `levels`.
 fn find_slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
     let now = levels.last()?;
     let rise_after = |at: usize| Rise::between(&levels[at], &levels[at + 1..]);
@@ -173,9 +173,9 @@ fn pooled_sample(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
-/// Returns whether the last of `levels` can serve as the baseline: a usual running time that is much faster than `now`.
-/// These do not count as a baseline: a short dip, a run of jobs that were fast by chance, and a time in which jobs
-/// failed at once.
+/// Returns whether the last of `levels` can serve as the baseline: a usual running time that is much shorter than that
+/// of `now`. A short dip does not qualify. Neither does a run of jobs that were fast by chance, nor a level where most
+/// attempts failed.
 fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     let is_fast =
         |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);
@@ -223,8 +223,8 @@ struct Rise {
 }
 
 impl Rise {
-    /// Estimates the time of the rise. The period that contains the rise has both fast and slow attempts, so its mean shows
-    /// which share of the period came after the rise.
+    /// Estimates when the rise happened. One period contains the rise, and so has both fast and slow attempts. The
+    /// closer its mean is to the slow running time, the earlier in that period the rise happened.
     #[expect(clippy::cast_possible_truncation, reason = "durations, rounded")]
     fn between(before: &Level, after: &[Level]) -> Self {
         let fast_ms = before.mean();

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 /// Sorts like [`slice::sort_by_key`]: items with equal keys keep their order.
 pub fn sort_by_key<T, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     let mut sources = sorted_positions(items.len(), &|a, b| key(&items[a]).cmp(&key(&items[b])));
-    // Follows each cycle of the permutation. A position that has its final item points to itself.
+    // Apply the permutation in place, one cycle at a time. Mark each finished position by setting `sources[at] = at`.
     for start in 0..items.len() {
         let mut at = start;
         while sources[at] != start {

@@ -21,9 +21,9 @@ use crate::sort::sort_by_key;
 /// Maximum number of trace events that are kept for the timeline, for all nodes together. Beyond that, old events are
 /// dropped.
 pub const MAX_TRACE_EVENTS: usize = 2_000;
-/// Maximum number of repeated requests among the [`MAX_TRACE_EVENTS`], so that they leave room for other events. Repeated
-/// requests are heartbeats, discovery probes, and requests to join, which a removed node sends twice a second.
-/// The same limit applies separately to the requests of reads, which every open page causes.
+/// Maximum number of repeated requests among the [`MAX_TRACE_EVENTS`], so that they leave room for other events.
+/// Repeated requests are heartbeats, discovery probes, and join requests (a removed node sends two a second). The same
+/// limit applies separately to read index requests, because every open page causes them.
 pub const MAX_REPEATED_TRACE_EVENTS: usize = 240;
 /// Maximum number of events in the list *What happened*. Beyond that, the oldest event is dropped.
 pub const MAX_CLUSTER_EVENTS: usize = 100;
@@ -115,7 +115,7 @@ impl NodeView {
         self.status.as_ref().filter(|_| self.live)
     }
 
-    /// Returns whether the node reports, or at least has a process.
+    /// Returns whether the node is sending statuses, or at least its process is running.
     pub fn is_up(&self) -> bool {
         self.live || self.process.is_running()
     }
@@ -162,8 +162,9 @@ pub fn is_unstarted(nodes: &[NodeView]) -> bool {
     })
 }
 
-/// Returns a node's recent round-trip time to a peer. Two followers exchange only clock probes, so the round-trip time
-/// of their Raft requests would be outdated.
+/// Returns a node's recent round-trip time to a peer. Uses the time of Raft requests if the peer acknowledges them, and
+/// otherwise the time of clock probes. Two followers exchange only clock probes, so their Raft measurement would be
+/// outdated.
 pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
     let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
     (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
@@ -177,8 +178,9 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
         statuses.extend(&node.status);
         answers.push(node.census_entry());
     }
-    // Use only the live statuses that the census trusts. If the nodes report several clusters and the right one is
-    // unclear, it trusts none. The members then come from the last statuses of the nodes that are not live.
+    // Use only the live statuses that the census trusts. If the nodes report several clusters and it is unclear which
+    // is right, the census trusts no status. The members then come from the last statuses of the nodes that are not
+    // live.
     let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }
@@ -286,8 +288,8 @@ impl ClusterView {
         Ok(())
     }
 
-    /// Drops old trace events until at most `events` remain, and among them at most `beats` repeated requests. Nodes
-    /// with many events lose more of them than nodes with few.
+    /// Drops old trace events until at most `events` remain. At most `beats` of them are repeated requests. The nodes
+    /// with the most events lose the most.
     pub fn keep_newest_trace(&mut self, events: usize, beats: usize) {
         keep_newest(&mut self.trace, events, beats);
     }
@@ -306,7 +308,7 @@ impl ClusterView {
     }
 }
 
-/// Does the work of [`ClusterView::keep_newest_trace`], on events or on references to them.
+/// Implements [`ClusterView::keep_newest_trace`]. It is generic, so that it also works on references to events.
 pub(crate) fn keep_newest<E: Borrow<TraceEvent>>(trace: &mut VecDeque<E>, events: usize, beats: usize) {
     for is_limited in [is_repeated, is_read_index_event] {
         let count = trace.iter().filter(|event| is_limited((*event).borrow())).count();
@@ -328,8 +330,8 @@ pub(crate) fn keep_newest<E: Borrow<TraceEvent>>(trace: &mut VecDeque<E>, events
     }
 }
 
-/// Returns how many events each node must lose, so that at most `bound` remain in total. Nodes with few events lose
-/// none.
+/// Returns how many events to drop for each node, so that at most `bound` remain in total. A node with few events keeps
+/// all of them.
 fn excess_per_node<'a>(trace: impl Iterator<Item = &'a TraceEvent>, bound: usize) -> Vec<(String, usize)> {
     let mut counts: Vec<(String, usize)> = Vec::new();
     for event in trace {

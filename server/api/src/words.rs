@@ -9,7 +9,8 @@ use crate::bidi::isolate_bidi;
 /// The no-break space, which keeps a number and its unit on the same line.
 pub const NBSP: char = '\u{a0}';
 
-/// Names a queue as `mails`, and any other group as `audit on orders`.
+/// Returns a group's display name. A queue is named by its topic alone (`mails`). Any other group is named `<group> on
+/// <topic>` (`audit on orders`).
 pub fn group_name(topic: &str, group: &str) -> String {
     if group == QUEUE_GROUP {
         isolate_bidi(topic)
@@ -31,8 +32,8 @@ pub fn group_digits(number: u64) -> String {
     text
 }
 
-/// Splits a number before its last three digits: `4,818,` and `286`. The page emphasises the last digits, because they
-/// change most often.
+/// Formats a number and splits it before its last three digits: `4818286` becomes `4,818,` and `286`. The page
+/// emphasises the last digits, because they change most often.
 pub fn split_last_digits(number: u64) -> (String, String) {
     let text = group_digits(number);
     let split = text.len().saturating_sub(3);
@@ -63,7 +64,8 @@ pub fn rough_duration(ms: u64) -> String {
     text
 }
 
-/// Formats an age. Below ten seconds it has tenths of a second. Otherwise it is formatted like [`duration`].
+/// Formats an age. Ages below ten seconds show tenths of a second (`2.4 s`). Longer ages are formatted like
+/// [`duration`].
 pub fn age(ms: u64) -> String {
     if ms < 10_000 {
         format!("{}.{}{NBSP}s", ms / 1_000, ms / 100 % 10)
@@ -204,7 +206,7 @@ pub fn error_bound(bound_ms: f64) -> String {
     format!("±{NBSP}{}", clock_difference(bound_ms))
 }
 
-/// Formats a clock offset, to be followed by the other clock's name: `5.000 s ahead of`, `12 µs behind`.
+/// Formats a clock offset, such as `5.000 s ahead of` or `12 µs behind`. The caller appends the other clock's name.
 pub fn ahead_of_or_behind(ms: f64) -> String {
     format!(
         "{} {}",
@@ -295,7 +297,8 @@ pub fn time_of_day(at_ms: i64, offset_min: i32) -> String {
     )
 }
 
-/// Returns the text of a protocol error about an invalid name, id or header, without the protocol's error prefix.
+/// Turns a protocol error about an invalid name, id or header into a text for users, by removing the prefix `ERR usage:
+/// `.
 pub fn broken_rule(error: wiber_protocol::line::LineError) -> String {
     let text = error.to_string();
     text.trim_start_matches("ERR usage: ").to_owned()

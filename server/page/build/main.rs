@@ -37,7 +37,8 @@ fn main() -> anyhow::Result<()> {
     table.write()
 }
 
-/// Returns whether to build the wasm module. That takes minutes, so a debug build leaves it out unless `./dev` asks for it.
+/// Returns whether to build the wasm module. Building it takes minutes, so a debug build skips it unless `./dev`
+/// requests it through `WIBER_BUILD_PAGE`.
 fn wants_wasm() -> anyhow::Result<bool> {
     println!("cargo::rerun-if-env-changed=WIBER_BUILD_PAGE");
     match env::var("WIBER_BUILD_PAGE").unwrap_or_default().as_str() {

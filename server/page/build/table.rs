@@ -24,7 +24,8 @@ impl Table {
         }
     }
 
-    /// Adds a file as `/pkg/wiber.<hash of the content>.<extension>`. Browsers may cache such a file forever.
+    /// Adds a file as `/pkg/wiber.<hash of the content>.<extension>`. The URL changes with the content, so browsers can
+    /// cache the file forever.
     pub(crate) fn add_hashed(&mut self, extension: &str, bytes: &[u8]) -> anyhow::Result<()> {
         self.add(&format!("/pkg/wiber.{}.{extension}", hash(bytes)), bytes)
     }
@@ -74,7 +75,8 @@ impl Table {
         self.store("site.rs", format!("&[\n{}]\n", self.rows.concat()).as_bytes())
     }
 
-    /// Stores one encoding of the next row's file. Returns the Rust expression for the bytes.
+    /// Stores the current file's content in one `encoding`, before the file's row is added. Returns the Rust expression
+    /// that embeds these bytes.
     fn embed_encoding(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
         let name = format!("{}.{encoding}", self.rows.len());
         self.store(&name, bytes)?;

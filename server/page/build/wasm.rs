@@ -1,5 +1,5 @@
-//! Compiles the crate `frontend` to wasm with a second `cargo`, splits it into the parts of `app/src/lazy.rs`, and
-//! generates the scripts that load them.
+//! Compiles the crate `frontend` to wasm with a nested `cargo`. Then splits the module into the parts that
+//! `app/src/lazy.rs` defines, and generates the scripts that load these parts.
 
 use std::{
     env, fs,
@@ -88,7 +88,8 @@ fn without_custom_sections(module: &[u8]) -> anyhow::Result<Vec<u8>> {
     Ok(kept)
 }
 
-/// Removes indentation, blank lines and comment lines. The generated script has no string that spans several lines.
+/// Removes indentation, blank lines and comment lines. This is safe, because the generated script has no multi-line
+/// strings.
 fn minify_script(script: &str) -> String {
     let lines = script
         .lines()
@@ -122,8 +123,9 @@ fn target_dir(out_dir: &Path) -> PathBuf {
 
 /// Compiles the page, and returns the path of the wasm file.
 fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
-    // With `erase_components`, Leptos renders other HTML. The page can only hydrate the gateway's HTML if both have the
-    // same setting. `.cargo/config.toml` sets it, but `cargo install --git` ignores that file for the gateway.
+    // Pass on this build's `erase_components` setting. The setting changes the HTML that Leptos renders, so the page
+    // can hydrate the gateway's HTML only if both builds agree. `.cargo/config.toml` enables it, but `cargo install
+    // --git` ignores that file when it builds the gateway.
     let flags = match env::var_os("CARGO_CFG_ERASE_COMPONENTS") {
         Some(_) => "--cfg=erase_components",
         None => "",
@@ -141,7 +143,8 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
         // Use no rustc wrapper, because its path would change the page's hash. `cargo clippy`, for example, sets a
         // wrapper.
         .env("RUSTC_WORKSPACE_WRAPPER", "");
-    // These variables describe the gateway's build, and would mislead the page's dependencies.
+    // Remove these variables. They describe the gateway's build, and the page's dependencies would mistake them for
+    // their own settings.
     let misleads = |name: &str| name.starts_with("CARGO_CFG_") || name.starts_with("LEPTOS_");
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(misleads)) {
         cargo.env_remove(name);

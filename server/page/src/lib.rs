@@ -6,8 +6,8 @@ pub struct EmbeddedFile {
     pub content_type: &'static str,
     /// A hash of the content.
     pub hash: &'static str,
-    /// The uncompressed content. `None` if the file has compressed forms, because few clients need the uncompressed content,
-    /// and it would add 4 MB to the program.
+    /// The uncompressed content. `None` if the file has compressed forms. Few clients need uncompressed files, and
+    /// embedding them would add 4 MB to the program.
     pub plain: Option<&'static [u8]>,
     /// The compressed forms with their `Content-Encoding`, the preferred one first.
     pub compressed: &'static [(&'static str, &'static [u8])],

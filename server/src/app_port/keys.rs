@@ -1,6 +1,7 @@
-//! The secrets and public keys of `--app-secret-file`, and the check of a token's signature.
+//! Loads the secrets and public keys of `--app-secret-file`, and verifies token signatures.
 //!
-//! Each key belongs to one family of algorithms, so a token cannot choose a public key as its HMAC secret (RFC 8725, section 2.1).
+//! Each key is valid for only one family of algorithms. So a forged token cannot make the gateway use a public key as
+//! an HMAC secret (RFC 8725, section 2.1).
 
 mod signatures;
 
@@ -16,18 +17,18 @@ use tokio_rustls::rustls::{
 
 use super::refusal::Refusal;
 
-/// The minimum length of a secret (RFC 7518, section 3.2). Every user holds a token that the secret has signed, and
-/// could use that token to guess a shorter secret.
+/// The minimum length of a secret (RFC 7518, section 3.2). Every user holds a token signed with the secret, and could
+/// use that token to guess a shorter secret by brute force.
 const MIN_SECRET_BYTES: usize = 32;
-/// How far the signer's clock may be ahead when it sets `nbf`.
+/// The tolerance for the claim `nbf`, in case the signer's clock is ahead of the gateway's.
 const CLOCK_LEEWAY_S: u64 = 10;
-/// Prefixes that show that a line is a public key and so must not be used as an HMAC secret: JSON web keys, SSH keys,
-/// and public keys in bare base64.
+/// A line with one of these prefixes is a public key, and must not be used as an HMAC secret. The prefixes cover JSON
+/// web keys, SSH keys, and public keys in bare base64.
 const PUBLIC_KEY_PREFIXES: [&str; 8] = [
     "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
 ];
 
-/// The keys that may have signed a token.
+/// The keys that are accepted for token signatures.
 pub(super) struct Keys {
     all: Arc<RwLock<Vec<DecodingKey>>>,
     audience: Option<String>,
@@ -83,7 +84,7 @@ impl Keys {
     }
 }
 
-/// Parses the key file. Error messages never quote a line, because it may be a secret.
+/// Parses the key file. Error messages never quote a line, because the line could be a secret.
 fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
     let mut keys = Vec::new();
     let mut lines = (1..)

@@ -1,7 +1,7 @@
-//! The limits of one user, over all of that user's sockets on this gateway.
+//! The limits of one user, summed over all of that user's sockets on this gateway.
 //!
-//! Rates are limited with the generic cell rate algorithm. For each rate, it stores only the time at which the user's full
-//! allowance is available again.
+//! Rates are limited with the generic cell rate algorithm. It stores a single time for each rate: when the user's full
+//! allowance will be available again.
 
 use std::{
     num::NonZeroU32,
@@ -15,16 +15,17 @@ use tokio::time::Instant;
 use super::refusal::Refusal;
 use crate::app_figures::Cause;
 
-/// The burst size: a user may use the allowance of this much time at once.
+/// The burst size: a user can spend the allowance for this period all at once.
 const BURST_WINDOW: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
-/// For each allowed read, a user gets this many stored records of up to 1 KiB.
+/// Derives a user's record limit from the read limit: each allowed read permits this many stored records of up to 1
+/// KiB.
 const RECORDS_PER_READ: u32 = 100;
-/// The extra cost, against the input limit, of each request that a rate limit refuses. This slows a flooding client
+/// Each request that a rate limit refuses costs this many extra units of the input limit. This slows a flooding client
 /// down, so that it gets about as many refusals as answers.
 const REFUSAL_UNITS: u32 = 16;
-/// A frame may be this many bytes larger than a message, because an SDK sends all its subscriptions in one frame.
+/// The frame size limit includes this many extra bytes, because an SDK sends all its subscriptions in one frame.
 const FRAME_EXTRA_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -143,13 +144,14 @@ impl Account {
         Ok(())
     }
 
-    /// Refunds the allowance for a new conversation, because its first message was not stored.
+    /// Refunds one unit of the limit on new conversations. Call it when a conversation's first message was not stored.
     pub(super) fn refund_conversation(&self) {
         self.rates.lock()[RefusingRateLimit::Conversations as usize] -=
             HOUR / self.limits.conversations_per_h;
     }
 
-    /// Counts one item of `bytes` bytes. Returns the time until which the user must wait, or `None` if there is no wait.
+    /// Charges one item of `bytes` bytes to the limit `pace`. Returns when the user can continue, or `None` if the user
+    /// need not wait.
     pub(super) fn spend(&self, pace: WaitingRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)

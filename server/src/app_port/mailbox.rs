@@ -1,5 +1,5 @@
-//! The queue through which other tasks send answers, events of other users and close requests to one socket. Records do not
-//! pass through this queue.
+//! A socket's mailbox. Other tasks use it to send the socket answers, events of other users and close requests. Records
+//! do not pass through the mailbox.
 
 use std::{sync::Arc, task::Waker};
 
@@ -89,7 +89,8 @@ impl Mailbox {
         self.contents.lock().closed.clone().map_or(Ok(()), Err)
     }
 
-    /// Takes all queued items, or returns why the socket must close. The next change wakes `reader`.
+    /// Removes and returns all queued items, or returns why the socket must close. Registers `reader` to be woken by
+    /// the next change.
     pub(super) fn take(&self, reader: &Waker) -> Result<impl Iterator<Item = MailboxItem> + use<>, Refusal> {
         let mut contents = self.contents.lock();
         if let Some(reason) = &contents.closed {

@@ -21,8 +21,8 @@ use super::{
     },
 };
 
-/// Maximum nesting depth of JSON. Deeper JSON counts as text, because it could overflow a reader's parser, and would do so
-/// again at each recovery.
+/// Maximum nesting depth of JSON. Deeper JSON is treated as text. It could overflow a client's parser, and that failure
+/// would repeat each time the client recovers the record.
 const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub(super) enum Payload<'a> {
     Binary(&'a [u8]),
 }
 
-/// Parses JSON, but only if every SDK can read it. Huge numbers and unpaired surrogates are also rejected.
+/// Parses JSON that every SDK can read. Returns `None` for invalid JSON, too deep nesting, huge numbers and unpaired
+/// surrogates.
 pub(super) fn parse_portable_json(text: &[u8]) -> Option<Value> {
     fn depth(value: &Value) -> usize {
         match value {
@@ -118,7 +119,8 @@ impl<'a> Payload<'a> {
     }
 }
 
-/// Returns the prefix of the stored message ids of `user`. The prefix keeps one user from taking another user's ids.
+/// Returns the prefix for the stored message ids of `user`. Each user has a different prefix, so one user's ids cannot
+/// collide with another's.
 pub(super) fn id_prefix(user: &str) -> String {
     format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
 }

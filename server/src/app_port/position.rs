@@ -8,7 +8,7 @@ use wiber_client::tails::TopicEnd;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub cluster: Arc<str>,
-    /// The log entry at which the topic's offsets began. `None` before its first record.
+    /// The index of the log entry where the topic's offsets began. `None` until the topic has its first record.
     pub origin: Option<u64>,
 }
 
@@ -43,8 +43,8 @@ impl From<&TopicEnd> for StoredOffsets {
 }
 
 impl StoredOffsets {
-    /// Returns whether a client that has all records up to `offset` can get all later records. At offset 0 the client has no
-    /// records, so any epoch is accepted.
+    /// Returns whether a client that has all records up to `offset` can resume without missing a record. At offset 0
+    /// the client has no records, so any epoch is accepted.
     pub(super) fn can_resume_from(&self, offset: u64, epoch: &str) -> bool {
         (offset == 0 || epoch == self.epoch.to_string())
             && (self.log_start_offset.saturating_sub(1)..=self.high_watermark).contains(&offset)

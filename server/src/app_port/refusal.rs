@@ -52,8 +52,9 @@ impl Refusal {
     pub(super) const SLOW_CLIENT: Self = Self::new(3008, Cause::Slow, "slow");
     pub(super) const RECONNECT: Self = Self::uncounted(3010, "insufficient state");
     pub(super) const NO_PONG: Self = Self::uncounted(3012, "no pong");
-    /// The close code for a user with too many sockets. It lets the client reconnect, because some of the counted
-    /// sockets may already be dead. After the protocol's own code 3504, the client would never reconnect.
+    /// The close code for a user with too many sockets. This code lets the client reconnect, which can succeed if some
+    /// of the counted sockets are already dead. The protocol's own code 3504 is not used, because it stops the client
+    /// from ever reconnecting.
     pub(super) const TOO_MANY_SOCKETS: Self =
         Self::new(3013, Cause::Sockets, "this user has too many sockets: close one");
     pub(super) const TOO_MANY_UNAUTHENTICATED: Self = Self::new(
@@ -137,7 +138,7 @@ impl Refusal {
         self
     }
 
-    /// Turns a temporary error into a code after which an SDK connects again.
+    /// Turns a temporary error into a close code that makes an SDK reconnect.
     pub(super) fn for_connection(mut self) -> Self {
         self.code = match self.code {
             100 => 3004,
@@ -153,7 +154,7 @@ impl Refusal {
 pub(super) enum UnsubscribeReason {
     /// The user may no longer subscribe.
     Denied,
-    /// The client must subscribe again, and learns from the answer whether it has lost anything.
+    /// The client must subscribe again. The answer to that command tells the client whether it has missed records.
     Resubscribe,
     /// The subscription's token has expired.
     Expired,

@@ -93,7 +93,8 @@ pub(super) struct Rights {
     pub caps: Vec<Capability>,
     /// The channels in the claim `channels`, which grants only the right to subscribe.
     pub claimed: Vec<String>,
-    /// The claim `allow` of each subscription with a token, while that subscription lasts.
+    /// The rights from the claim `allow` of each subscription token, by channel. An entry is removed when its
+    /// subscription ends.
     pub by_token: HashMap<String, RightSet>,
 }
 
@@ -115,7 +116,7 @@ impl Rights {
     }
 }
 
-/// Returns whether `channel` is the canonical name of a conversation in which `user` takes part.
+/// Returns whether `channel` is the canonical name of one of `user`'s conversations.
 pub(super) fn is_conversation_of(user: &str, channel: &str) -> bool {
     people_of(channel).is_some_and(|[first, second]| {
         (first == user || second == user) && topic_of(&first, &second).is_ok_and(|topic| topic == channel)

@@ -112,8 +112,8 @@ impl Roster {
             .account
             .subscriptions
             .fetch_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
-        // Refuse with a temporary error, so that the client tries again. The subscriptions of the user's dead sockets
-        // still count for a while, so a later attempt may succeed.
+        // Refuse with a temporary error, so that the client retries. A retry can succeed, because the subscriptions of
+        // the user's dead sockets stop counting after a while.
         counted.map_err(|_| {
             Refusal::too_fast(Cause::Subscriptions, &format!("a user has {max} subscriptions"))
         })?;
@@ -145,7 +145,7 @@ impl Roster {
         }
     }
 
-    /// Passes an event of any gateway on to the sockets that it concerns.
+    /// Forwards an event from any gateway to the affected sockets of this gateway.
     pub(super) fn dispatch_event(&self, store: &Store, event: &Event<'_>) {
         let visitor = |who| JoinOrLeave {
             info: Some(client_info(who)),
@@ -258,7 +258,8 @@ pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {
 }
 
 impl RegisteredSocket {
-    /// Closes the socket when its user is removed. This includes a removal between `admission` and this call.
+    /// Registers the socket to be closed when its user is removed. Closes it at once if the user was removed after
+    /// `admission` was granted.
     pub(super) fn watch_user_removal(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
         self.roster
             .sockets

@@ -1,5 +1,5 @@
-//! The two routes of the app port. They ignore cookies, origin and address, and rely only on tokens. So a page of
-//! another site gains no access.
+//! The two routes of the app port. They authorise only by token, and ignore cookies, origin and address. So a page of
+//! another site cannot use a browser's cookies to gain access.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -85,8 +85,8 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count_refusal(Cause::Connections))?;
-    // Lift the HTTP server's limits for connections without a token. From here on, only `eviction` limits this
-    // unauthenticated socket, whatever its address.
+    // Exempt this connection from the HTTP server's limits for connections without a token. From here on, only
+    // `eviction` limits this unauthenticated socket, whatever its address.
     upgraded.0.cancel();
     Ok(answer)
 }

@@ -1,7 +1,7 @@
 //! The state of one socket, and its commands.
 //!
-//! The commands of a socket run one after the other, each in a task of its own. So a client that does not read never holds
-//! up a request to the cluster, which others may share.
+//! The commands of a socket run one after the other, each in its own task. A request to the cluster can be shared by
+//! several clients. The separate task keeps that request running even if this client stops reading.
 
 mod calls;
 mod connecting;
@@ -37,8 +37,8 @@ pub(super) struct Session {
 }
 
 struct State {
-    /// `Some` until the first `connect` command takes it. That command cancels it if the client's token has a valid
-    /// signature, so that the socket is no longer evicted as unauthenticated.
+    /// Cancelling this token stops the socket from being evicted as unauthenticated. The first `connect` command takes
+    /// it out of the `Option`, and cancels it if the client's JWT has a valid signature.
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,

@@ -1,6 +1,7 @@
-//! Runs one user's WebSocket: takes commands one at a time, writes frames, pings, and closes.
+//! Runs one user's WebSocket: executes commands one at a time, writes frames, sends pings, and closes the socket.
 //!
-//! Nothing is read while a command runs, and nothing is produced while a write waits. So a socket holds one frame and one batch.
+//! The socket reads no input while a command runs, and produces no output while a write is blocked. So it buffers at
+//! most one incoming frame and one outgoing batch.
 
 use std::{
     future::{pending, poll_fn},
@@ -25,8 +26,8 @@ use crate::ws::{Received, Socket, Violation, round_deadline};
 
 /// Maximum size of a frame before `connect` has succeeded.
 pub(super) const UNAUTHENTICATED_FRAME_BYTES: usize = 64 << 10;
-/// The delay for each frame and command of an unauthenticated socket, after the first few. Such a socket has no account with
-/// rate limits.
+/// The delay for each frame and command of an unauthenticated socket, after the first `UNAUTHENTICATED_FREE_INPUTS`.
+/// This delay replaces the rate limits, because the socket has no user account yet.
 const UNAUTHENTICATED_INPUT_DELAY: Duration = Duration::from_millis(100);
 const UNAUTHENTICATED_FREE_INPUTS: u8 = 16;
 
@@ -44,7 +45,7 @@ pub(super) struct UserSocket {
     /// The task in progress: a command, or a pause for a user who sends too fast.
     running: Option<AbortOnDropHandle<()>>,
     ping_at: Instant,
-    /// When the gateway sent a ping, if it has received nothing from the client since then.
+    /// The send time of an unanswered ping. Any input from the client resets it to `None`.
     unanswered_since: Option<Instant>,
 }
 
@@ -162,8 +163,8 @@ impl UserSocket {
     fn handle_timers(&mut self) -> Result<Instant, Refusal> {
         let (now, valid_ms) = (Instant::now(), self.session.expire()?);
         if now >= self.ping_at {
-            // Do not close the socket for a missing pong if the delay has a harmless cause: the ping may be queued
-            // behind records that the client is still reading, or the pong behind commands that have not run yet.
+            // Do not close the socket for a missing pong if the delay can be harmless. The ping can be queued behind
+            // records that the client is still reading. The pong can be queued behind commands that have not run yet.
             let is_excused = self.running.is_some()
                 || !self.commands.is_empty()
                 || self.session.mailbox.connection.resumed_at() > self.unanswered_since;

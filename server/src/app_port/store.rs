@@ -32,14 +32,16 @@ use crate::{
     people::{Admission, NotAdmitted, People, PresenceGuard, SocketIdentity},
 };
 
-/// Maximum number of topics that are cached in one period. For further topics, the gateway asks the cluster at each use.
+/// Maximum number of topics in the cache `plain_topics`. For a topic that does not fit, the gateway asks the cluster at
+/// each use.
 const MAX_KNOWN_TOPICS: usize = 20_000;
 /// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other,
-/// even if their callers have given up. So a read of the backend may have to wait behind users' reads, and this limit
-/// bounds their number.
+/// even if their callers have given up. So the backend's reads queue behind the users' reads, and this limit keeps that
+/// wait short.
 const MAX_STRONG_READS: usize = 4;
 const MAX_LOCAL_READS: usize = 16;
-/// A read that gets no concurrency permit within this time is refused, because its SDK would give up before the answer.
+/// A read is refused if it waits longer than this for a concurrency permit. The client's SDK would time out before the
+/// answer arrived.
 const READ_PERMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
@@ -80,7 +82,7 @@ impl Store {
         }
     }
 
-    /// Checks that no operator has removed the user since a token was issued.
+    /// Checks that no operator has removed the user since `issued_s`, the issue time of the user's token.
     pub(super) async fn admit(&self, user: &User, issued_s: Option<i64>) -> Result<Admission, Refusal> {
         self.people
             .admit(user.name(), issued_s)
@@ -175,9 +177,9 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // For a history request, skip the cache and always run the queue check. That check is a strong read, so
-                // it fails without a majority. History relies on this, because a topic's offset range can be outdated
-                // without a majority.
+                // A history request skips the cache and always runs the queue check. The check is a strong read, so it
+                // fails without a majority. That failure is wanted: without a majority, the topic's offset range could
+                // be outdated.
                 || right != Right::History && self.is_cached_non_queue(channel)
                 || !self
                     .queue_check

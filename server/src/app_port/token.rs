@@ -12,19 +12,20 @@ use super::{
 
 /// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
-/// How far a token's issue time (`iat`) may be in the future. Removing a user revokes only the tokens issued before the
-/// removal, so a token with a future `iat` would stay valid.
+/// How far in the future a token's issue time (`iat`) can be. Removing a user revokes only the tokens issued before the
+/// removal, so a token with a future `iat` would survive the removal.
 const MAX_IAT_AHEAD_MS: i64 = 10_000;
-/// The latest accepted `exp`: the year 10000. A later value must have been given in milliseconds by mistake, and would never
-/// expire.
+/// The latest accepted `exp`: the year 10000. A later value is almost certainly in milliseconds instead of seconds, so
+/// the token would never expire.
 const LATEST_EXP_MS: i64 = 253_402_300_800_000;
 /// An SDK is told to refresh its token this long before `exp`. A short-lived token is refreshed after three quarters of its
 /// remaining time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
-/// The longest time until a refresh that an SDK is told. The timers of some SDKs overflow beyond 2³¹ ms.
+/// Upper limit for the refresh delay that is sent to an SDK. The timers of some SDKs overflow beyond 2³¹ ms.
 const MAX_TTL_S: u32 = 2_000_000;
 
-/// A time of a token, in Unix milliseconds. The claim has seconds, and may have a fraction.
+/// A timestamp from a token's claim, converted to Unix milliseconds. The claim itself is in seconds, with an optional
+/// fraction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UnixMs(pub i64);
 
@@ -41,7 +42,7 @@ pub(super) struct Claims {
     pub exp: UnixMs,
     iat: Option<UnixMs>,
     info: Option<Value>,
-    /// `false` takes away the rights in the user's own conversations.
+    /// If `false`, the user gets no automatic rights in their own conversations.
     pub conversations: Option<bool>,
     pub caps: Option<Vec<Capability>>,
     /// The gateway subscribes the socket to these channels.
@@ -75,7 +76,7 @@ fn broken_claim_rule(given: &Value) -> &'static str {
 }
 
 impl Claims {
-    /// Verifies a connection token. If `channel` is given, verifies a subscription token instead.
+    /// Verifies a connection token if `channel` is `None`, and otherwise a subscription token for `channel`.
     pub(super) fn verify(
         keys: &Keys,
         token: &str,
@@ -118,7 +119,8 @@ impl Claims {
         self.info.as_ref().map(Value::to_string)
     }
 
-    /// Returns after how many seconds an SDK shall refresh the token, so that the new one arrives before `exp`.
+    /// Returns the number of seconds until an SDK should refresh the token. This leaves a margin, so that the new token
+    /// arrives before `exp`.
     pub(super) fn ttl_s(&self, now_ms: i64) -> u32 {
         let left_ms = self.exp.0.saturating_sub(now_ms).max(0);
         let ttl_s = (left_ms - (left_ms / 4).min(REFRESH_MARGIN_MS)) / 1_000;

@@ -37,7 +37,7 @@ impl User {
         }
     }
 
-    /// Replaces the rights of the connection token.
+    /// Replaces the user's rights from the previous connection token with the rights in `claims`.
     pub(super) fn apply_claims(&self, claims: Claims) {
         let mut rights = self.rights.write();
         rights.has_conversations = claims.conversations.unwrap_or(true);

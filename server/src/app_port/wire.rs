@@ -1,7 +1,7 @@
 //! Centrifugo's client protocol in its two encodings, without I/O.
 //!
-//! A frame has several commands: JSON objects on lines of their own, or Protobuf messages that each follow their length. The
-//! same types serve both. Their names and numbers on the wire are those of `client.proto` in `centrifugal/protocol`.
+//! A frame can contain several commands: either one JSON object per line, or length-prefixed Protobuf messages. The
+//! same types serve both encodings. Their field names and field numbers match `client.proto` in `centrifugal/protocol`.
 
 pub(super) mod command;
 #[cfg(test)]
@@ -14,7 +14,7 @@ use prost::Message as _;
 use self::{command::Command, reply::Reply};
 use super::refusal::Refusal;
 
-/// The WebSocket subprotocol with which a client chooses Protobuf.
+/// A client requests this WebSocket subprotocol to use Protobuf.
 pub(super) const PROTOBUF_PROTOCOL: &str = "centrifuge-protobuf";
 /// The WebSocket subprotocol for JSON. JSON is the default, so a client need not request it.
 pub(super) const JSON_PROTOCOL: &str = "centrifuge-json";
@@ -26,7 +26,7 @@ pub(super) enum Codec {
 }
 
 impl Codec {
-    /// Takes the first command off `frame`. After the last one, `frame` is empty.
+    /// Removes the first command from `frame` and decodes it. After the last command, `frame` is empty.
     pub(super) fn take_command(self, frame: &mut Bytes) -> Result<Command, Refusal> {
         let command = match self {
             Self::Protobuf => Command::decode_length_delimited(frame).ok(),
@@ -50,8 +50,8 @@ impl Codec {
             Self::Json => {
                 let mut json =
                     serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON");
-                // SDKs split a frame at line ends. Removing line ends is safe, because in valid JSON they occur only as
-                // white space in embedded values.
+                // Remove line ends, because SDKs split a frame at them. This is safe: in valid JSON, a line end can
+                // only be white space, here inside an embedded value.
                 json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
                 json.into()
             }

@@ -17,7 +17,8 @@ use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};
 
 use super::event_texts::EventText;
 
-/// Every node gains cluster time soon after its start. An event is listed only if the node needs longer than this time.
+/// Every node gains cluster time soon after its start. This is listed as an event only if it takes longer than this
+/// time.
 const USUAL_START_MS: u64 = 5_000;
 
 /// The text of an event about a clock, and the id of the node that the clock belongs to.
@@ -96,8 +97,8 @@ pub(super) fn clock_events_between(
     }
     let reported_before = same_run.into_iter().flat_map(|before| &before.clock.falsetickers);
     for one in reported_before {
-        // Count a clock as correct again only if this node is synchronised. An unsynchronised node may not know which
-        // clocks disagree with the majority.
+        // Count a clock as correct again only if this node is synchronised. An unsynchronised node cannot reliably tell
+        // which clocks disagree with the majority.
         let is_cleared = after.clock.state == ClockState::Synchronised
             && !reports(after, &one.id)
             && !reported_elsewhere(&one.id);

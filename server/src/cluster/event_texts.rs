@@ -60,7 +60,8 @@ pub(super) struct EventContext<'a> {
 }
 
 impl EventContext<'_> {
-    /// Writes the text of the cluster event for an action on a node. `led_term` is the term that a lost node led.
+    /// Writes the text of the cluster event for an action on a node. If the node was lost while it was the leader,
+    /// `led_term` is its term.
     pub(super) fn describe(&self, node: usize, action: &GatewayAction, led_term: Option<u64>) -> EventText {
         let id = &self.nodes[node].id;
         let say = |text: String, alarm: bool| EventText {
@@ -108,8 +109,8 @@ impl EventContext<'_> {
         }
     }
 
-    /// Writes the text for a node whose process still exists but sends no status. The event belongs to the time and the
-    /// term of the last status.
+    /// Writes the text for a node whose process still exists but sends no status. The event is listed with the time and
+    /// the term of the node's last status.
     pub(super) fn describe_silence(&self, node: usize, led_term: Option<u64>) -> EventText {
         let NodeView { id, status, .. } = self.nodes[node];
         let (left, _) = self.describe_remaining_voters(node);
@@ -162,7 +163,7 @@ impl EventContext<'_> {
             .unwrap_or(0)
     }
 
-    /// Writes how many voters still run without the node `gone`. Also returns whether the majority is lost.
+    /// Returns a text that says how many voters still run without the node `gone`, and whether the majority is lost.
     fn describe_remaining_voters(&self, gone: usize) -> (String, bool) {
         let others = self.nodes.iter().enumerate().filter(|(index, _)| *index != gone);
         let running: Vec<&NodeView> = others

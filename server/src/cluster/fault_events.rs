@@ -5,7 +5,8 @@ use wiber_protocol::status::{Fault, NodeStatus};
 
 use super::event_texts::EventText;
 
-/// Compares two successive statuses of a node.
+/// Compares two successive statuses of a node. Returns an event for each fault that was injected or healed between
+/// them.
 pub(super) fn fault_events_between(before: Option<&NodeStatus>, after: &NodeStatus) -> Vec<EventText> {
     let (was, is) = (before.map_or(&[][..], injected_faults), injected_faults(after));
     let began = if before.is_some() {

@@ -13,7 +13,8 @@ use wiber_protocol::{config::ClusterConfig, event::TraceBatch, status::NodeStatu
 
 use super::{Cluster, GatewayAction, view_builder::ViewBuilder};
 
-/// A gateway without ports and processes. It knows a node by its position in the configuration. Clones share it.
+/// A gateway without ports and processes. Its methods identify a node by its position in the configuration. Clones
+/// share the same state.
 #[derive(Clone)]
 pub struct Observer {
     cluster: Cluster,
@@ -56,7 +57,8 @@ impl Observer {
         self.cluster.add_trace_batch(node, batch);
     }
 
-    /// Makes a frame of the newest statuses, which must all be of the same instant.
+    /// Shows each node's newest status in the next frame. The caller must ensure that all these statuses were taken at
+    /// the same instant.
     pub fn show_newest(&self) {
         self.cluster.update(ViewBuilder::show_newest);
     }
@@ -68,7 +70,7 @@ impl Observer {
         Recorder::new(view)
     }
 
-    /// Adds the frames since the last call. Fails if there were too many to keep.
+    /// Adds all frames since the last call to `recorder`. Fails if frames were lost because the buffer overflowed.
     pub fn record(&self, recorder: &mut Recorder) -> anyhow::Result<()> {
         loop {
             let frame = match self.changes.lock().try_recv() {

@@ -1,6 +1,7 @@
 //! Merges the changes of the view into as few frames as one page needs. Does no I/O and reads no clock.
 //!
-//! A page repaints for every frame, often on the cluster's own machine. So the frames decide what an open page costs:
+//! A page repaints for every frame, often on the cluster's own machine. So fewer frames mean less CPU load from an open
+//! page:
 //!
 //! | change | sent |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! | trace events, if the page shows them | at once, but at most ten times a second, and less often the more there are |
 //! | heartbeats, ages and latencies | every two seconds |
 //!
-//! All changed nodes are sent together, so the page shows only views that the gateway has had.
+//! All changed nodes are sent together, so the page never mixes node states from different views of the gateway.
 
 use std::{mem::take, time::Duration};
 
@@ -34,13 +35,13 @@ const BURST_FRAMES: u32 = 6;
 pub(crate) struct PageFeed {
     with_trace: bool,
     seq: u64,
-    /// The nodes as the page knows them.
+    /// The state of each node as it was last sent to the page.
     sent: Vec<NodeView>,
     waiting: Change,
     urgency: Urgency,
     nodes_sent_at: Instant,
     trace_sent_at: Instant,
-    /// The time at which the page may again get a full `BURST_FRAMES` of frames with log positions.
+    /// When the burst allowance for frames with log positions is full again (`BURST_FRAMES` frames).
     rested_at: Instant,
 }
 
@@ -98,7 +99,7 @@ impl PageFeed {
         }
     }
 
-    /// Returns when the next frame must be sent. That time may have passed.
+    /// Returns when the next frame is due. The result can be in the past.
     pub(crate) fn next_frame_time(&self) -> Instant {
         if self.waiting.trace.iter().all(is_heartbeat_or_probe) {
             return self.next_nodes_time();
@@ -169,7 +170,7 @@ fn urgency(sent: Option<&NodeView>, node: &NodeView) -> Urgency {
     }
 }
 
-/// Adds `node`, or replaces and returns the node of that name.
+/// Adds `node` to `nodes`. If a node with the same name exists, replaces it and returns the old value.
 fn upsert_node(nodes: &mut Vec<NodeView>, node: NodeView) -> Option<NodeView> {
     if let Some(known) = nodes.iter_mut().find(|known| known.id == node.id) {
         return Some(std::mem::replace(known, node));
@@ -202,7 +203,8 @@ mod tests {
         }
     }
 
-    /// Changes a node ten times a second for four seconds. Returns the tenths at which the page got a frame.
+    /// Changes a node ten times a second for four seconds. Returns the time of each frame that the page received, in
+    /// tenths of a second.
     fn frame_times(node_at: fn(u64) -> NodeView) -> Vec<u64> {
         let start = Instant::now();
         let mut page = ClusterView {

@@ -33,19 +33,19 @@ use super::{
 pub(super) use self::liveness::SILENCE_TICK;
 pub(crate) use self::members::Topology;
 
-/// The newest state of one node. The browsers may not have all of it yet.
+/// The newest state of one node, including changes that have not been sent to the browsers yet.
 #[derive(Debug)]
 struct TrackedNode {
-    /// The node with its newest status. The browsers get the status that `reports` has chosen.
+    /// The node with its newest status. The browsers can get an older status instead: `reports` chooses one that is
+    /// consistent with the other nodes' statuses.
     view: NodeView,
     reports: Reports,
     liveness: Liveness,
-    /// The node's status as of the last comparison for cluster events. The next events describe the changes since this
-    /// status.
+    /// The last status that cluster events were created from. The next status is compared with it to find new events.
     listed: Option<NodeStatus>,
     throttle: Throttle,
     /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
-    /// events again. This field tells which of them to skip.
+    /// events again. Events of this epoch are skipped up to this sequence number.
     last_trace: (i64, u64),
     rate: RecordRate,
     /// False for a member that the gateway's `cluster.yaml` lacks.
@@ -53,9 +53,9 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Set when a cluster event has explained why the node takes no part in the cluster. Holds the values of that
-    /// moment: `(process id, whether the node gave the reason itself, standing)`. If any of them changes, a new event
-    /// is listed.
+    /// Set once a cluster event has explained why the node takes no part in the cluster. Stores `(process id, whether
+    /// the node gave the reason itself, standing)` as of that event. If any of these values changes, a new event is
+    /// listed.
     explained: Option<(u32, bool, Standing)>,
 }
 
@@ -99,7 +99,7 @@ pub(super) struct ViewBuilder {
     nodes: Vec<TrackedNode>,
     /// The nodes that `cluster.yaml` lists now.
     pub(super) listed: Vec<NodeSpec>,
-    /// The names of removed nodes that the browsers still have.
+    /// The names of the nodes whose removal has not been sent to the browsers yet.
     removed: Vec<String>,
     /// The names of the voters; empty before a cluster has formed.
     voters: BTreeSet<String>,
@@ -276,7 +276,7 @@ impl ViewBuilder {
             removed: std::mem::take(&mut self.removed),
             ..Change::default()
         };
-        // The nodes' reports belong together, so all changed nodes are sent when any of them is due.
+        // If any node is due, send all changed nodes. Otherwise the browsers would show reports from different moments.
         let is_due = |node: &TrackedNode| node.throttle.next_send_time(now).is_some_and(|due| due <= now);
         if self.nodes.iter().any(is_due) {
             for node in self
@@ -312,8 +312,8 @@ impl ViewBuilder {
         Some((seq, at_ms, change))
     }
 
-    /// Returns the number of new records per second in the cluster. This is the leader's rate, because a follower that
-    /// catches up also receives old records.
+    /// Returns the number of new records per second in the cluster. Uses the leader's rate, because a follower's rate
+    /// also counts old records while that follower catches up.
     fn records_per_s(&mut self, now: Instant) -> f64 {
         let leader = self
             .nodes

@@ -15,8 +15,8 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 
 /// The limit for the sum of used and reserved memory.
 pub(super) const MAX_BYTES: usize = 128 << 20;
-/// Above this total, no subscription reads far ahead of its client. The same limit applies to the records that are held back
-/// for reordering.
+/// Memory counts as scarce above this total: subscriptions then stop reading far ahead of their clients. This value
+/// also limits the memory of the records that are held back for reordering.
 const SCARCITY_THRESHOLD_BYTES: usize = 24 << 20;
 /// While a reservation waits for memory, clients are disconnected until the total is down to this value. The largest
 /// page then fits.
@@ -31,13 +31,12 @@ pub(super) struct Budget {
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
-    /// One queue for each kind of `Need`, and a separate one for a client's first record. The heads of the queues take
-    /// turns. So even a crowd of new streams cannot hold up a request, or a stream whose client has read its earlier
-    /// records.
+    /// One queue for each kind of `Need`, and a separate queue for each client's first record. The heads of the queues
+    /// take turns. So many new streams cannot delay a request, or an existing stream whose client keeps reading.
     queues: [Mutex<()>; 5],
     turn: Mutex<()>,
     awaited: AtomicUsize,
-    /// The extra bytes that each reservation needs if messages may be larger than the default limit.
+    /// The extra bytes that each reservation needs if the configured message size limit is above the default.
     extra_bytes: usize,
     released: Notify,
 }
@@ -82,7 +81,8 @@ impl Budget {
         part.into_iter().chain([&self.total])
     }
 
-    /// Counts memory that is in use already, even beyond the limit.
+    /// Adds memory that is already in use to the budget. This never waits or fails, even if the total exceeds the
+    /// limit.
     pub(super) fn add(&self, holding: Holding, bytes: usize) {
         for counter in self.counters(holding) {
             counter.fetch_add(bytes, SeqCst);
@@ -109,7 +109,7 @@ impl Budget {
         }
     }
 
-    /// Returns how much memory the clients that do not read must give up.
+    /// Returns how many bytes must be freed by disconnecting clients that do not read.
     pub(super) fn excess_bytes(&self) -> usize {
         let total = self.bytes();
         if self.awaited.load(SeqCst) > 0 || total > MAX_BYTES {
@@ -135,8 +135,8 @@ impl Budget {
             ),
         };
         let _first = self.queues[queue].lock().await;
-        // A large page does not take the turn that the other queues share. It may wait long for slow readers to free
-        // memory, and would block those queues meanwhile.
+        // A large page skips the `turn` lock that the other queues share. It can wait a long time for slow readers to
+        // free memory, and holding the lock would block the other queues meanwhile.
         let _turn = match need {
             Need::LargePage(_) => None,
             _ => Some(self.turn.lock().await),
@@ -146,8 +146,8 @@ impl Budget {
         loop {
             let released = self.released.notified();
             let within = |reserved: usize| {
-                // Half-received lines can be completed and freed only with a reservation. If their memory blocked every
-                // reservation, nothing could proceed. So ignore that memory while nothing else is reserved.
+                // Avoid a deadlock. A half-received line needs a reservation before it can be completed and freed. So
+                // the memory of these lines must not block every reservation: ignore it while nothing else is reserved.
                 let ignored = if reserved == 0 {
                     self.receiving.load(SeqCst)
                 } else {

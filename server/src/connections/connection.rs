@@ -53,8 +53,7 @@ pub(crate) struct Connection {
 }
 
 struct State {
-    /// The number of requests in progress. `places` is the number of slots that the connection holds in the limit of
-    /// waiting clients.
+    /// The number of requests in progress. `places` is the number of `WaitingSlot`s that the connection holds.
     requests: usize,
     places: usize,
     /// When the connection was accepted, or its last request ended.
@@ -72,13 +71,14 @@ pub(super) struct Stall {
     pub bytes: usize,
     pub time: Duration,
     pub is_excused: bool,
-    /// Whether the stall has lasted so long that the client may be disconnected in favour of others.
+    /// Whether the stall has lasted long enough to allow disconnecting the client when other clients need its memory or
+    /// its connection.
     pub is_long: bool,
 }
 
 impl Connection {
-    /// Creates a connection that counts towards no connection limit. If `peer` is `None`, it accounts for the reads that
-    /// belong to no single client.
+    /// Creates a connection that does not count towards any connection limit. A connection without a `peer` is a
+    /// placeholder: it accounts for the memory of reads that belong to no single client.
     pub(crate) fn new(all: &Arc<Connections>, peer: Option<SocketAddr>) -> Arc<Self> {
         Arc::new(Self {
             all: all.clone(),
@@ -105,7 +105,7 @@ impl Connection {
         self.closed.cancel();
     }
 
-    /// Closes the connection within seconds if the client's machine does not answer.
+    /// Starts probing the client's machine. If the machine does not answer, the connection is closed within seconds.
     pub(crate) fn probe_peer(&self) {
         if let Some(peer) = self.peer {
             self.all.machines.suspect(peer);
@@ -142,7 +142,7 @@ impl Connection {
         )
     }
 
-    /// Counts `bytes` of output that exists already, even beyond the limit.
+    /// Charges `bytes` of existing output to the budget, even if this exceeds the limit.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         self.add(Holding::Queued, bytes);
         Charge(self.clone(), bytes)
@@ -153,7 +153,8 @@ impl Connection {
         self.state.lock().resumed_at
     }
 
-    /// Sets whether the client may have a legitimate reason not to read. While it has, the send timeout does not apply.
+    /// Suspends the send timeout while `is_excused` is true. Use it for a client that has a legitimate reason not to
+    /// read, such as a busy worker.
     pub(crate) fn set_send_timeout_exempt(&self, is_excused: bool) {
         self.state.lock().is_excused = is_excused;
     }
@@ -183,8 +184,8 @@ impl Connection {
         })
     }
 
-    /// Returns since when the connection has been idle, so that a new one may replace it. A connection is idle if it has no
-    /// request, or if its client does not read the answer.
+    /// Returns when the connection became idle, or `None` if it is not idle. A connection is idle if it has no request,
+    /// or if its client does not read the answer. An idle connection can be closed to make room for a new connection.
     pub(super) fn idle_since(&self, now: Instant) -> Option<Instant> {
         let (requests, since) = {
             let state = self.state.lock();
@@ -264,7 +265,7 @@ impl Meter for Connection {
 pub(crate) struct RequestGuard(Arc<Connection>);
 
 impl RequestGuard {
-    /// Returns a part of the answer that counts towards the budget until it is sent.
+    /// Wraps `part`, a part of the answer, so that it counts towards the budget until it is sent.
     pub(crate) fn charge_until_sent(&self, part: Bytes) -> Bytes {
         Bytes::from_owner(CountedBytes {
             _charge: self.0.charge(part.len()),

@@ -10,9 +10,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
 
-/// The limit for each kind of waiting client that uses memory or processor time outside the budget.
+/// Maximum number of waiting clients per kind, for the kinds that use memory or processor time outside the budget.
 const MAX_COSTLY_CLIENTS: usize = 512;
-/// The limit for each kind of waiting client that needs its own channel to a node. A node allows 16,384 channels per user.
+/// Maximum number of waiting clients per kind, for the kinds that need their own channel to a node. A node allows
+/// 16,384 channels per user.
 const MAX_CLIENTS_WITH_CHANNELS: usize = 12_000;
 
 /// What a client waits for.
@@ -41,7 +42,7 @@ impl Waiting {
         Self::JobResult,
     ];
 
-    /// Returns the label in metrics, and the name in errors.
+    /// Returns `(label for metrics, name for error messages)`.
     fn label_and_name(self) -> (&'static str, &'static str) {
         match self {
             Self::Stream => ("stream", "event streams"),

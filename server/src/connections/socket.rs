@@ -1,4 +1,5 @@
-//! A client's TCP socket, which tells its [`Connection`] whether the client reads.
+//! A client's TCP socket. It reports blocked and resumed writes to its [`Connection`], which shows whether the client
+//! is reading.
 
 use std::{
     io::{self, IoSlice},
@@ -18,9 +19,9 @@ use tokio::{
 
 use super::{Connection, Connections};
 
-/// The kernel accepts no further output while this many bytes are unsent. By default it would buffer megabytes for each
-/// client that does not read, and report progress only after sending a third of them (see `tcp_notsent_lowat` in the
-/// kernel's `ip-sysctl.rst`).
+/// The kernel accepts no further output while this many bytes are unsent. Without this limit, the kernel would buffer
+/// megabytes for each client that does not read. It would also report progress only after sending a third of that
+/// buffer (see `tcp_notsent_lowat` in the kernel's `ip-sysctl.rst`).
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 32 << 10;
 
@@ -74,7 +75,8 @@ impl CountedSocket {
 impl Drop for CountedSocket {
     fn drop(&mut self) {
         if self.is_blocked {
-            // The reset frees the kernel's buffer at once. An error is ignored, because the socket is closed anyway.
+            // A linger time of zero closes the socket with a TCP reset, which frees the kernel's buffer at once. Ignore
+            // an error, because the socket is closed anyway.
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }
         wiber_net::probes::restore_probe_pause(&self.stream);
@@ -106,7 +108,8 @@ impl AsyncWrite for CountedSocket {
     ) -> Poll<io::Result<usize>> {
         let stream = Pin::new(&mut self.stream);
         let written = match parts {
-            // `send` is cheaper than `writev`, which passes through the kernel's layer for files.
+            // Write a single buffer with `send`. It is cheaper than `writev`, which goes through the kernel's file
+            // layer.
             [part] => stream.poll_write(context, part),
             _ => stream.poll_write_vectored(context, parts),
         };

@@ -1,5 +1,6 @@
-//! Plays a scenario: injects its faults, times publishes meanwhile, and heals the faults. One scenario plays at a time.
-//! Everything runs in tasks of the gateway, so a client that disconnects leaves nothing broken.
+//! Plays a scenario: injects its faults, measures publish latencies while they last, and heals the faults. One scenario
+//! plays at a time. The scenario runs in the gateway's own tasks, so its faults are healed even if the client
+//! disconnects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use wiber_protocol::status::Role;
 
 use super::Faults;
 
-/// A publish may wait for the length of its scenario plus this time.
+/// The timeout of a scenario's publish is the scenario's length plus this time.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SharedPlayback = Arc<Mutex<Playback>>;
@@ -51,7 +52,8 @@ impl ScenarioPlayer {
             .map(|(playback, _)| playback.lock().clone())
     }
 
-    /// Ends the current scenario and begins `scenario`. If one of its faults is refused, heals the others.
+    /// Ends the current scenario and begins `scenario`. If one of the new faults is refused, heals the other new
+    /// faults.
     pub(crate) async fn play(self: Arc<Self>, scenario: Scenario) -> Result<Playback, ServiceError> {
         if !self
             .faults
@@ -68,7 +70,7 @@ impl ScenarioPlayer {
         run_to_completion(async move { self.begin(scenario).await }).await?
     }
 
-    /// Ends the current scenario and heals every fault. Returns a sentence for each node that may still have faults.
+    /// Ends the current scenario and heals every fault. Returns an error message for each node whose healing failed.
     pub(crate) async fn heal_everything(self: Arc<Self>) -> Result<Vec<String>, ServiceError> {
         run_to_completion(async move {
             self.end().await;
@@ -151,8 +153,9 @@ async fn heal_early(healer: Option<(JoinHandle<()>, CancellationToken)>) {
     }
 }
 
-/// Sends one message directly to a leader. If that leader was just cut off, the entry can never be committed. The timed
-/// publishes may not show this, because they can go through a node on the other side of the partition.
+/// Sends one message directly to a leader. If that leader was just cut off, the entry can never be committed. The
+/// periodic publishes do not reliably show this case, because they can go through a node on the other side of the
+/// partition.
 async fn publish_at(leader: NodeSpec) {
     let sending = async {
         let (mut incoming, mut outgoing) = Outside::connect(&wiber_net::login::connector(), &leader).await?;

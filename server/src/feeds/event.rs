@@ -1,4 +1,4 @@
-//! What a reader gets: records, which are encoded once for all readers, and notices.
+//! The events that a reader receives: records and notices. Each record is encoded once for all readers.
 
 use std::{
     ops::Deref,
@@ -24,7 +24,7 @@ pub(crate) enum Event {
 pub(crate) struct Notice {
     /// The subscription's event, which is never a record.
     pub event: SubscriptionEvent,
-    /// Comes with `Skipped` if the topic began at offset 1 again.
+    /// Set if `event` is `Skipped` and the topic's offsets restarted at 1.
     pub restart: Option<Restart>,
 }
 
@@ -78,7 +78,8 @@ impl Record {
         Arc::new(record)
     }
 
-    /// Returns the record in an encoding. Only the first reader calls `encode`, so its result must not depend on the reader.
+    /// Returns the record in `encoding`, and caches the result for all readers. `encode` runs only for the first
+    /// reader, so its result must not depend on the reader.
     pub(crate) fn encoded(&self, encoding: Encoding, encode: impl FnOnce(&RecordDetails) -> Bytes) -> Bytes {
         let encoded = self.encoded[encoding as usize].get_or_init(|| {
             let encoded = encode(&self.details);

@@ -29,7 +29,7 @@ pub(super) enum EndReason {
     ClusterReplaced,
     /// The topic began at offset 1 again.
     Restarted,
-    /// The feed was given up, and each reader continues with a subscription of its own.
+    /// The shared feed was dissolved, and each reader continues with its own subscription.
     Dissolved,
 }
 
@@ -47,7 +47,7 @@ impl EndReason {
 #[derive(Clone)]
 pub(super) struct TopicIncarnation {
     pub cluster: Arc<str>,
-    /// The lowest and the highest log index at which the topic can have been created, if it has records.
+    /// If the topic has records, it was created at a log index between `earliest` and `latest`.
     earliest: u64,
     latest: u64,
 }
@@ -69,8 +69,8 @@ impl TopicIncarnation {
         }
     }
 
-    /// Returns whether the node that reported `origin` still has an earlier topic of the same name. The comparison uses
-    /// the node's applied index, because in log format 1 every topic reports 0 as the index of its creation.
+    /// Returns whether the node that reported `origin` is behind and still has an earlier topic of the same name.
+    /// Compares the node's applied index, because in log format 1 every topic reports the creation index 0.
     pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
@@ -97,7 +97,7 @@ struct State {
     failures: u32,
     failure: Arc<str>,
     ending: Option<EndReason>,
-    /// How often a pattern has lost records before the feed got them.
+    /// For the feed of a pattern: how often records were deleted before the feed received them.
     deletions: u32,
     /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
     /// key and the readers of all keys.
@@ -171,8 +171,8 @@ impl Feed {
         }
     }
 
-    /// Records that `node` delivers records from the position `next` on, and that the topic's offsets had not restarted
-    /// as of `log_index`.
+    /// Marks the feed as connected to `node`, which delivers records from the position `next` on. The node has
+    /// confirmed that the topic's offsets did not restart up to `log_index`.
     pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
         self.update_and_wake(|state| {
             state.node = Some(node);
@@ -212,7 +212,7 @@ impl Feed {
         self.0.lock().numbering.clone()
     }
 
-    /// Returns whether the feed is connected in `cluster`, and has nothing yet for a reader at `position`.
+    /// Returns whether the feed is connected to a node of `cluster` and has no record at or after `position`.
     pub(super) fn is_caught_up_at(&self, cluster: Option<&str>, position: u64) -> bool {
         let state = self.0.lock();
         state.ending.is_none()
@@ -221,8 +221,8 @@ impl Feed {
             && cluster == Some(&state.numbering.cluster)
     }
 
-    /// Returns why the feed must end, if the topic's `end` shows that the cluster was replaced or the offsets
-    /// restarted. `end` may show this before the feed's own node reports it.
+    /// Returns an `EndReason` if the topic's `end` shows that the cluster was replaced or that the offsets restarted.
+    /// `end` can reveal this before the feed's own node reports it.
     pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
@@ -237,11 +237,11 @@ impl Feed {
 pub(super) enum NextStep {
     Connected(Arc<str>),
     Disconnected(Arc<str>),
-    /// The record at the seat's position, and the number of records after it. The reader must advance the position.
+    /// The record at the cursor's position, and the number of records after it. The reader must advance the position.
     Record(Arc<Record>, u64),
     /// The records below this position are only in the log.
     Behind(u64),
-    /// A pattern has lost some records after the position.
+    /// For the feed of a pattern: some records after the reader's position were deleted.
     Deleted,
     Ended(EndReason),
 }
@@ -251,10 +251,11 @@ pub(super) struct FeedCursor {
     feed: Arc<Feed>,
     id: SeatId,
     pub position: u64,
-    /// Records below this position were stored before the reader joined. They may have been deleted since, so the
-    /// reader must get them from the log.
+    /// Records below this position were stored before the reader joined. The reader must read them from the log,
+    /// because the feed's copies could include records that were deleted since.
     floor: u64,
-    /// The reader's key, and the position up to which records of other keys were skipped without waking the reader.
+    /// The reader's key, and a skip position. Up to that position, the feed has skipped records of other keys without
+    /// waking the reader.
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
     /// The connection state that was last reported to the reader.
     pub is_connected: bool,

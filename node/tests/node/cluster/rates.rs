@@ -1,4 +1,5 @@
-//! Tests that a rate limit holds by the log's replicated clock, while workers use all nodes and leaders are killed.
+//! Tests that a queue never exceeds its rate limit, as measured by the log's replicated clock. The workers use all
+//! nodes, and the test kills leaders.
 
 use std::{
     fs, io,
@@ -29,7 +30,7 @@ fn run_worker(node: SocketAddr, done: &AtomicU64) -> io::Result<()> {
     Ok(())
 }
 
-/// Applies the log of a stopped node, and returns the replicated clock of each delivery.
+/// Replays the log of a stopped node. Returns the time of each delivery, as measured by the replicated clock.
 fn delivery_times(cluster: &Cluster, at: usize) -> Vec<u64> {
     const SEGMENT_HEADER_BYTES: usize = 128;
     const FRAME_HEADER_BYTES: usize = 48;
@@ -128,8 +129,8 @@ fn reached_rate_fraction(rate: usize, seconds: usize) -> f64 {
     share
 }
 
-/// The test always checks that the rate is not exceeded. It checks that the workers reach 90% of the rate only in a
-/// longer run, which `WIBER_RATE_SECONDS` asks for, because a busy machine may be too slow.
+/// The test always checks that the rate is not exceeded. Set `WIBER_RATE_SECONDS` for a longer run that also checks
+/// that the workers reach 90% of the rate. This second check is optional because it can fail on a busy machine.
 #[test]
 fn no_second_of_the_log_has_more_deliveries_than_the_rate() {
     let seconds = std::env::var("WIBER_RATE_SECONDS")

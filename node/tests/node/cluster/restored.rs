@@ -1,5 +1,6 @@
-//! Tests a cluster in which two of three data folders were restored from an old backup. Depending on which nodes start
-//! first, they catch up, or the third node stops serving. No committed message is overwritten.
+//! Tests a cluster of three nodes after two of its data folders were restored from an old backup. The start order
+//! decides the outcome: either the restored nodes catch up, or the intact node stops serving. No committed message is
+//! overwritten.
 
 use std::{fs, path::Path};
 
@@ -67,7 +68,8 @@ fn ids(rows: &[Row]) -> Vec<&str> {
     rows.iter().map(|row| row.id.as_str()).collect()
 }
 
-/// Regression: a node that was still copying found no record after the time, and delivered the topic from its start.
+/// Regression: a node that was still catching up found no record after the requested start time. It then delivered the
+/// topic from its first record.
 #[test]
 fn a_subscription_from_a_time_gets_no_older_records_from_a_node_that_is_behind() {
     let mut cluster = Cluster::start_with_long_timeouts();
@@ -144,12 +146,14 @@ fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
         let answer = conn.ask(command);
         assert!(answer.starts_with("ERR unavailable "), "to `{command}`: {answer}");
     }
-    // The majority goes on, with its own history.
+    // The two restored nodes are a majority, so they keep accepting messages. Their history differs from the intact
+    // node's.
     publish(&cluster, leader, 110..120);
     let history = cluster.conn(leader).history("t", 1_000);
     assert_eq!(history.len(), 40);
 
-    // The intact node still has its messages: with the others stopped, nobody can overwrite them.
+    // The intact node must still have all its messages. Restart it alone to read them, so that no other node can
+    // overwrite them.
     cluster.kill_all();
     cluster.start_node(INTACT_NODE);
     let kept = wait_for("the intact node answers", TIMEOUT, || {

@@ -116,7 +116,7 @@ fn retention_keeps_the_log_until_a_backup_has_read_it() {
     cluster.start();
     let first_index = |cluster: &Cluster| cluster.status(0)?["first_log_index"].as_u64();
     let before = first_index(&cluster).expect("a status");
-    // Without a reader, the backup cannot get far: 50 MB do not fit into the buffers of the connection.
+    // The backup stalls until the test reads it, because 50 MB do not fit into the connection's buffers.
     publish_large(&mut cluster.conn(0), 50);
     let backup = Backup::begin(&cluster, 0);
     publish_large(&mut cluster.conn(0), 30);

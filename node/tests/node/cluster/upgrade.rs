@@ -1,5 +1,5 @@
-//! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published. Until the switch of
-//! the log format, they can go back in the same way.
+//! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published. A rolling
+//! downgrade must work too, as long as the log format has not been switched.
 
 mod from_format_1;
 mod members;
@@ -33,7 +33,7 @@ fn released_format() -> u32 {
     format.expect("WIBER_RELEASED_FORMAT is the released node's newest log format")
 }
 
-/// Configures `count` nodes, with NATS ports if the release knows them.
+/// Configures `count` nodes. Adds NATS ports if the released version supports NATS.
 fn configure_cluster(count: usize) -> Cluster {
     let cluster = Cluster::with_nodes(count);
     if released_format() >= 2 {
@@ -51,7 +51,7 @@ fn await_messages(publishers: &Publishers, more: usize) {
     });
 }
 
-/// Publishes more than an index segment covers, so that each node writes one with a checkpoint.
+/// Publishes enough data to fill an index segment, so that each node writes a segment with a checkpoint.
 fn fill_index_segment(cluster: &Cluster, name: &str) {
     let text = "x".repeat(1_000_000);
     for id in 0..75 {
@@ -81,8 +81,8 @@ fn add_index_segment(cluster: &Cluster, name: &str) -> [BTreeMap<PathBuf, Vec<u8
     })
 }
 
-/// Checks that a node has the `written` index segments unchanged. Meanwhile, cleaning may have cut the oldest ones, but not
-/// the newest, and its copies may have filled further ones.
+/// Checks that a node still has the index segments in `written`, byte for byte. Allows two effects of cleaning: old
+/// segments can be missing (but not the newest in `written`), and copied records can fill additional segments.
 fn assert_segments_kept(cluster: &Cluster, at: usize, written: &BTreeMap<PathBuf, Vec<u8>>) {
     let kept = index_segments(cluster, at);
     let first_needed = kept.keys().next().min(written.keys().next_back());
@@ -95,7 +95,8 @@ fn assert_segments_kept(cluster: &Cluster, at: usize, written: &BTreeMap<PathBuf
     }
 }
 
-/// Replaces the nodes, which run `from`, one by one under load. Kills the leader after each step.
+/// Restarts the nodes one by one under load, replacing the executable `from` with `to`. Kills the leader after each
+/// step.
 fn replace_nodes(cluster: &mut Cluster, from: &Path, to: &Path, publishers: &Publishers, members: &Members) {
     for at in 0..3 {
         await_messages(publishers, 200);
@@ -105,7 +106,7 @@ fn replace_nodes(cluster: &mut Cluster, from: &Path, to: &Path, publishers: &Pub
         cluster.wait_for_leader();
         await_messages(publishers, 200);
         members.await_progress();
-        // The killed node may be old or new, and so may the next leader.
+        // The leader that is killed here can run either version. The same is true of the next leader.
         let killed = cluster.wait_for_leader();
         cluster.use_binary(if killed <= at { to } else { from });
         cluster.kill(killed);
@@ -116,8 +117,8 @@ fn replace_nodes(cluster: &mut Cluster, from: &Path, to: &Path, publishers: &Pub
     members.await_progress();
 }
 
-/// Takes the three released nodes of a cluster forward, back and forward again, and then switches the log format. Each
-/// version continues with what the versions before it have served.
+/// Upgrades the three released nodes of a cluster, downgrades them, and upgrades them again. Then switches the log
+/// format. Each version must continue with the data that the previous versions stored.
 fn upgrade_under_load(cluster: &mut Cluster) {
     let (old, new) = (&released_binary(), Path::new(NODE));
     let publishers = Publishers::start(3, addresses(cluster, 3), "t");

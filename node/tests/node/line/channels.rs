@@ -42,7 +42,7 @@ impl ChannelConnection {
         self.0.write_all(&frame).expect("a connection");
     }
 
-    /// Returns the next data of a channel, and allows it to send more.
+    /// Returns the next data frame of `channel`, and grants the node credit to send more on that channel.
     fn receive(&mut self, channel: u64) -> String {
         loop {
             let head = self.read(13);

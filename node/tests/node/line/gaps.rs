@@ -18,7 +18,7 @@ fn ask_ok(conn: &mut Conn, command: &str) -> String {
     answer
 }
 
-/// Sends commands that must succeed together, so that they share log entries.
+/// Sends the commands in batches, so that they share log entries. Every command must succeed.
 #[track_caller]
 fn ask_all_ok(conn: &mut Conn, commands: impl Iterator<Item = String>) {
     for commands in commands.collect::<Vec<_>>().chunks(500) {
@@ -30,7 +30,7 @@ fn ask_all_ok(conn: &mut Conn, commands: impl Iterator<Item = String>) {
     }
 }
 
-/// Publishes a record for each letter of `keys`.
+/// Publishes one record for each letter of `keys`, with that letter as its key.
 #[track_caller]
 fn publish_keys(conn: &mut Conn, topic: &str, keys: &str) {
     ask_all_ok(
@@ -40,7 +40,8 @@ fn publish_keys(conn: &mut Conn, topic: &str, keys: &str) {
     );
 }
 
-/// Starts a node whose topic `t` keeps the newest record of each key, and publishes to these keys.
+/// Starts a node whose topic `t` keeps the newest record of each key. Then publishes one record for each letter of
+/// `keys`.
 #[track_caller]
 fn start_with_keys(keys: &str) -> (Cluster, Conn) {
     let cluster = start_single_node();

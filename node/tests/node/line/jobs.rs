@@ -1,5 +1,5 @@
-//! Tests how the commands for single jobs interact with the commands of earlier releases, and waits for a job at a node
-//! that is cut off.
+//! Tests how the commands for single jobs interact with the commands of earlier releases. Also tests a client that
+//! waits for a job on a node that is cut off from the cluster.
 
 use serde_json::{Value, json};
 

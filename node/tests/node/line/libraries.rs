@@ -1,4 +1,5 @@
-//! Tests `FIND` and `HOLD`, which keep the libraries for other languages small.
+//! Tests `FIND` and `HOLD`. The node implements these commands so that the client libraries for other languages can
+//! stay small.
 
 use std::time::{Duration, Instant};
 
@@ -77,7 +78,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     conn.ask("PUB q runs");
     let running = frozen.line();
     assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
-    // Delay the job, so that the worker's last sign of life is too old to count by the time the job is delivered.
+    // Delay the job. When it is delivered, the worker's last command is then too old to prove that the worker is alive.
     conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
     assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
 
@@ -94,7 +95,8 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     assert_eq!(conn.ask(&ack), "OK acked q workers 1");
 }
 
-/// Regression: a worker's answer to its previous job counted as a sign of life for the next job that was sent to it.
+/// Regression: when a worker answered its previous job, the node treated that answer as proof that the worker was still
+/// alive for the next job.
 #[test]
 fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
     let cluster = start_single_node();

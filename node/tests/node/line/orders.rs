@@ -1,5 +1,5 @@
-//! Tests `SUBSCRIBE --order`: the node sorts records by the time at which they were published. To do so, it holds each
-//! record back for a limited time.
+//! Tests `SUBSCRIBE --order`: the node sorts records by publish time. It delays each record for a limited time, so that
+//! older records can overtake it.
 
 use std::time::{Duration, Instant};
 
@@ -48,8 +48,8 @@ fn publish_until(conn: &mut Conn, topic: &str, id: &str, accept: impl Fn(&Value)
     });
 }
 
-/// The node may hold a record back for up to 60 seconds, but must deliver it as soon as a record arrives that is 60
-/// seconds newer.
+/// The node holds a record back for up to 60 seconds. But as soon as a record with a timestamp 60 seconds later
+/// arrives, the node must deliver the held record.
 #[test]
 fn a_much_newer_record_releases_the_older_ones() {
     const HOLD_S: f64 = 60.0;
@@ -98,7 +98,8 @@ fn a_late_record_is_delivered_and_marked() {
         let record = parse_record(&conn.line());
         assert_eq!((&record["id"], record.get("late")), (&"in-time".into(), None));
     }
-    // If the restarted node learns cluster time before it gets the message, the record is not late. Then try again.
+    // Retry until a record is late. The record is not late if the restarted node learns cluster time before the message
+    // arrives.
     let mut sent = 0;
     let late = wait_for("a record from before the synchronisation", TIMEOUT, || {
         cluster.kill(behind);

@@ -20,7 +20,8 @@ fn next_position(conn: &mut Conn) -> (String, u64, u64) {
     position(&parse_record(&conn.skip_while(|line| line.starts_with("LAG "))))
 }
 
-/// Subscribes to a pattern. Returns the Lamport time after which delivery starts.
+/// Subscribes to a pattern. Returns the Lamport time in the node's answer. The node delivers the records after that
+/// time.
 #[track_caller]
 fn subscribe(conn: &mut Conn, pattern: &str, start: &str) -> u64 {
     let answer = conn.ask(&format!("SUBSCRIBE {pattern} {start}"));
@@ -75,8 +76,8 @@ fn a_pattern_delivers_matching_topics_in_log_order_including_new_topics() {
         *end += 1;
         assert_eq!(offset, end, "{topic} has no gap");
     }
-    // A client that lost its connection subscribes again with the Lamport time of its last record. It must get exactly
-    // the records after that one.
+    // Simulate a client that reconnects: subscribe with the Lamport time of the last record received. The node must
+    // deliver exactly the records after that record.
     for (at, (_, _, logical_time)) in positions.iter().enumerate() {
         let mut conn = cluster.conn(0);
         let start = format!("--after {logical_time}");

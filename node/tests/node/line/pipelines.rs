@@ -1,4 +1,4 @@
-//! Tests that commands take effect in their order when a client sends them without waiting, and `RECEIPT`.
+//! Tests that pipelined commands (sent without waiting for answers) take effect in order. Also tests `RECEIPT`.
 
 use serde_json::Value;
 
@@ -7,7 +7,8 @@ use crate::{
     support::{cluster::Cluster, conn::Conn},
 };
 
-/// Sends all commands at once, with `#` replaced by `name`. Checks how each last line begins, and returns the other lines.
+/// Sends all commands of `script` at once, with `#` replaced by `name`. Checks that each command's `OK` or `ERR` line
+/// begins with the expected text. Returns all other lines.
 #[track_caller]
 fn check_pipeline(conn: &mut Conn, name: &str, script: &[(&str, &str)]) -> Vec<String> {
     let commands: Vec<_> = script
@@ -201,7 +202,8 @@ fn a_dead_letter_stands_in_for_its_original_with_every_field() {
     assert!(conn.line().starts_with("OK "));
     check_pipeline(conn, "t", &[("GROUP # g --set --start", "OK")]);
     let mut deliveries = Vec::new();
-    // Reject the job three times. The second and third dead letter each derive from the first.
+    // Reject and redrive the job three times. The second and third dead letters thus come from a job that was already a
+    // dead letter. All three deliveries must be equal, except for the receipt.
     for _ in 0..3 {
         let job = check_pipeline(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
         check_pipeline(

@@ -87,7 +87,8 @@ fn headers_are_stored_and_compared_when_an_id_is_repeated() {
     assert_eq!(records.len(), 1);
 }
 
-/// Headers count towards the size limit of a batch. Otherwise, the batch would not fit into a log entry.
+/// Headers must count towards the size limit of a batch. Otherwise, a batch of messages with only headers could grow
+/// too large for a log entry.
 #[test]
 fn many_messages_with_only_headers_are_stored() {
     const MESSAGES: usize = 3_000;

@@ -66,7 +66,7 @@ fn the_final_line_of_a_read_has_the_offset_of_the_next_page() {
     assert_eq!(read(&mut conn, "READ u").1, "OK read_end 0 1 strong 1");
 }
 
-/// Regression: a node with one thread answered nobody, not even other nodes, until a read of 32 MiB was complete.
+/// Regression: while a single-threaded node served a read of 32 MiB, it answered neither other clients nor other nodes.
 #[test]
 fn a_long_read_does_not_keep_other_clients_waiting() {
     const RECORDS: usize = 24;

@@ -1,4 +1,4 @@
-//! Tests schedules: their runs through crashes, overlaps, refusals and the list.
+//! Tests schedules: runs across crashes, overlapping runs, refused commands, and listing.
 
 mod of_queues;
 
@@ -13,7 +13,7 @@ use wiber_protocol::{
 use super::start_single_node;
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
-/// Repeats a command while the cluster has no leader or no time.
+/// Sends a command, and retries while the cluster has no leader or no cluster time.
 fn ask_with_retries(conn: &mut Conn, command: &str) -> ScheduleReply {
     wait_for(command, TIMEOUT, || {
         let answer = conn.ask(command);

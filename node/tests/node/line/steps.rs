@@ -2,7 +2,8 @@
 
 use crate::support::{cluster::Cluster, conn::Conn, rows::parse_record};
 
-/// Pulls a job, and sends the commands with its receipt in place of `$R`. Each answer must begin as expected.
+/// Pulls a job, and sends the commands of `script` with `$R` replaced by the job's receipt. Each answer must begin with
+/// the expected text.
 #[track_caller]
 fn run_on_pulled_job(conn: &mut Conn, script: &[(&str, &str)]) {
     let job = parse_record(&conn.ask("PULL q workers --wait 20000"));
@@ -126,7 +127,7 @@ fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
         "BATCH 1 --ack q workers --receipt {receipt}\nPUBLISH results.q 6 --key {id} --ttl 1\npacked"
     ));
     assert!(answer.starts_with("OK batch"), "{answer}");
-    // The parent wakes when the finish is committed.
+    // The parent job wakes as soon as the batch that finishes its child is committed.
     run_on_pulled_job(conn, &[("TOPIC results.q --purge", "OK")]);
     let children = conn.ask("CHILDREN q --id a --join j");
     assert!(children.contains(r#""result":"packed""#), "{children}");

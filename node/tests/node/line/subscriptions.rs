@@ -120,7 +120,7 @@ fn the_sockets_of_disconnected_subscribers_are_closed_without_a_new_message() {
         conn.check_answer(&format!("{verb} t"), answer);
     }
     wait_for("the unused sockets are closed", TIMEOUT, || {
-        // The node may also have opened a file of its log.
+        // Allow three extra descriptors, because the node can also open log files during the test.
         (cluster.open_files(0) <= before + 3).then_some(())
     });
     cluster.conn(0).ask("PUB t a");

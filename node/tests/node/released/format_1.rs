@@ -1,4 +1,4 @@
-//! The data of a2336d8, which has log format 1.
+//! Tests with the data that commit a2336d8 wrote, in log format 1.
 
 use std::fs;
 
@@ -12,8 +12,8 @@ fn restore_archive(archive: &str, count: usize) -> Cluster {
     restored_from(Cluster::open_released(archive), count)
 }
 
-/// Publishes a message to `topic` and checks that it gets the offset `end`. Also checks that all nodes have the same
-/// messages, and returns the earlier ones in the order of the log.
+/// Publishes a message to `topic` and checks that its offset is `end`. Also checks that all nodes have the same
+/// messages. Returns the messages before the new one, in log order.
 #[track_caller]
 fn read_all(cluster: &Cluster, topic: &str, end: u64) -> Vec<Value> {
     let answer = cluster
@@ -141,7 +141,8 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
     let mut cluster = Cluster::open_released("a2336d8-cut.tar.gz");
     let first_index = |cluster: &Cluster| cluster.status(0)?["first_log_index"].as_u64();
     let before = first_index(&cluster);
-    // The oldest index segment ends near the offset 8,400, so some of its records must be copied.
+    // The oldest index segment ends near offset 8,400. The topic keeps its records from 8,301 on, so cleaning must copy
+    // some records before it can cut that segment.
     let kept = read_topic(&mut cluster.conn(0), "bulk", 8_301);
     cluster
         .conn(0)
@@ -288,7 +289,8 @@ fn check_groups(cluster: &Cluster) {
         [(2, 1), (3, 1)]
     );
 
-    // The log contains a refused publish to this topic. It stays refused under the limits of log format 2.
+    // The old release refused a publish to this topic, and the log contains that publish. A replay must refuse it
+    // again, although log format 2 has other limits.
     let answer = conn.ask("PUB one-too-many --id more x");
     assert!(answer.starts_with("OK published more 1 "), "{answer}");
 }

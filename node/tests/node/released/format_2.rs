@@ -1,4 +1,5 @@
-//! The data of df23b53e, which has log format 2. The archive's `expected.json` holds what that release answered.
+//! Tests with the data that commit df23b53e wrote, in log format 2. The archive's `expected.json` contains the answers
+//! of that release.
 
 use std::{fmt::Write as _, fs};
 
@@ -17,8 +18,8 @@ use crate::support::{
 
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
-/// The name suffixes of the archive's two sets of data. Cleaning has copied the first set and cut its part of the log.
-/// The second set is in the log's tail.
+/// The archive contains the same data twice, with these name suffixes. Cleaning has copied the records of the first set
+/// and cut their original log entries. The second set is still in the log's tail.
 pub(super) const NAME_SUFFIXES: [&str; 2] = ["", "2"];
 
 #[test]
@@ -62,7 +63,8 @@ pub(super) fn expected_json(archive: &str) -> Value {
     serde_json::from_slice(&expected).expect("JSON")
 }
 
-/// Like [`check_released_data`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
+/// archive's total number of topics.
 pub(super) fn check_against(cluster: &Cluster, expected: &Value, topics: usize) {
     assert_eq!(expected["topics"].as_object().expect("topics").len(), topics);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -113,7 +115,7 @@ fn check_topics(conn: &mut Conn, expected: &Value) {
         let records = expected["records"][name].as_array().expect("records");
         assert_eq!(found.len(), records.len(), "the records of {name}");
         for (mut found, record) in found.into_iter().zip(records) {
-            // `expected.json` has the SHA-256 of long bodies.
+            // `expected.json` stores the SHA-256 of each body over 64 bytes, so hash these bodies before comparing.
             for key in ["text", "data"] {
                 if let Some(body) = found[key].as_str().filter(|body| body.len() > 64) {
                     found[key] = sha256(body.as_bytes()).into();
@@ -125,7 +127,8 @@ fn check_topics(conn: &mut Conn, expected: &Value) {
 }
 
 fn check_groups(conn: &mut Conn, expected: &Value) {
-    // The listing of a NATS consumer comes from a summary, which may be older than the last log entry.
+    // `GROUPS` lists a NATS consumer from a summary that can lag behind the log. So wait until the listing has the
+    // expected values.
     let is_current = |group: &Value| {
         expected.as_object().into_iter().flatten().any(|(_, of)| {
             ["topic", "group", "lag", "outstanding"]
@@ -148,7 +151,8 @@ fn check_groups(conn: &mut Conn, expected: &Value) {
     }
 }
 
-/// Uses the state that no listing shows: the known ids, the keys and a group's position.
+/// Publishes and consumes records to check state that no listing shows: the ids for deduplication, the keys, and a
+/// group's position.
 fn continue_topics(cluster: &Cluster, ending: &str) {
     let mut conn = cluster.conn(cluster.wait_for_leader());
     conn.check_answer(
@@ -221,7 +225,8 @@ async fn check_streams(context: &Context, expected: &Value) {
     }
 }
 
-/// Checks that each consumer continues behind its pending deliveries, and that the work queue deletes what is done.
+/// Checks that each consumer continues with the message after its pending deliveries, and that the work queue deletes
+/// acknowledged messages.
 async fn continue_streams(context: &Context, ending: &str) {
     for (stream, consumer, next, left) in [("ORDERS", "billing", 13, 30), ("WORK", "w", 5, 5)] {
         acknowledge_next(context, &format!("{stream}{ending}"), consumer, next, left).await;

@@ -1,5 +1,6 @@
-//! The data of cb5e3030, which has log format 3: that of [`super::format_2`], and jobs in every state. The archive's
-//! `expected.json` holds what that release answered, and the receipts of the running jobs.
+//! Tests with the data that commit cb5e3030 wrote, in log format 3. It contains the data of [`super::format_2`], plus
+//! jobs in every state. The archive's `expected.json` contains the answers of that release, and the receipts of the
+//! running jobs.
 
 use async_nats::jetstream::Context;
 use serde_json::{Value, json};
@@ -54,7 +55,8 @@ pub(crate) fn check_released_data(cluster: &Cluster) {
 /// A function that ends the running job of a topic. It is given the job's receipt.
 pub(super) type EndJob = fn(&mut Conn, &str, &str);
 
-/// Like [`check_released_data`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
+/// archive's total number of topics.
 pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end_job: EndJob) {
     let answers = &expected["answers"];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -83,7 +85,8 @@ pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end
     }
 }
 
-/// The keys of `expected` are streams, and streams followed by a consumer.
+/// Compares the info of NATS streams and consumers with `expected`. Each key of `expected` is either `<stream>` or
+/// `<stream> <consumer>`.
 async fn check_streams(context: &Context, expected: &Value) {
     for (name, expected) in expected.as_object().expect("streams") {
         let (kind, request) = if name.contains(' ') {
@@ -130,8 +133,8 @@ pub(super) fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str)
     conn.check_answer(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
 }
 
-/// Continues with the archive's jobs: three keys with two jobs each. The first job of each key is, in turn, done,
-/// waiting for a retry, and a dead letter that blocks (parks) its key.
+/// Continues with the archive's jobs. There are three keys with two jobs each. The keys differ in the state of their
+/// first job: one is done, one waits for a retry, and one is a dead letter that blocks (parks) its key.
 fn continue_jobs(conn: &mut Conn, topic: &str) {
     assert_eq!(pull(conn, topic), ["running 2"]);
     let answer = conn.ask(&format!("REDRIVE {topic} pay --all"));

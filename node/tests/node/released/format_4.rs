@@ -1,5 +1,6 @@
-//! The data of 6999ccec, which has log format 4: that of [`super::format_3`], and queues, lanes and schedules. The archive's
-//! `expected.json` holds what that release answered, and the receipts of the running jobs.
+//! Tests with the data that commit 6999ccec wrote, in log format 4. It contains the data of [`super::format_3`], plus
+//! queues, lanes and schedules. The archive's `expected.json` contains the answers of that release, and the receipts of
+//! the running jobs.
 
 use serde_json::Value;
 
@@ -44,7 +45,8 @@ pub(crate) fn check_released_data(cluster: &Cluster) {
     check_folders(cluster, ARCHIVE, TOPICS);
 }
 
-/// Like [`check_released_data`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
+/// archive's total number of topics.
 pub(super) fn check_folders(cluster: &Cluster, archive: &str, topics: usize) {
     check_with(cluster, archive, topics, finish);
     let receipts = &expected_json(archive)["receipts"];
@@ -82,7 +84,8 @@ fn check_queues(cluster: &Cluster, answers: &Value) {
     }
 }
 
-/// One waiting job has the key of the running one, the other is in a paused lane, and the queue `held` is paused.
+/// Unblocks three waiting jobs, one at a time, and checks that each is delivered only then. The first job has the same
+/// key as the running job. The second is in a paused lane. The third is in the paused queue `held`.
 fn continue_queues(conn: &mut Conn, ending: &str, receipt: &str) {
     let (mails, held) = (format!("mails{ending}"), format!("held{ending}"));
     for (queue, release, offset) in [

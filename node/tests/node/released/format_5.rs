@@ -1,5 +1,5 @@
-//! The data of a80f61d9, which has log format 5: that of [`super::format_4`], and jobs with steps, children, signals,
-//! unique names and priorities.
+//! Tests with the data that commit a80f61d9 wrote, in log format 5. It contains the data of [`super::format_4`], plus
+//! jobs with steps, children, signals, unique names and priorities.
 
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use std::{
 
 use super::cluster::Cluster;
 
-/// A backup that a node has begun to send. The node waits while nobody reads it.
+/// A backup download in progress. The node pauses sending while the test does not read.
 pub(crate) struct Backup(TcpStream);
 
 impl Backup {

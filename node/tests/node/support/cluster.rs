@@ -137,7 +137,8 @@ impl Cluster {
         }
     }
 
-    /// Cuts or heals all links of the node `at`.
+    /// Cuts all links between the node `at` and the other nodes, in both directions. An `amount` of 0 restores the
+    /// links.
     pub(crate) fn set_cut(&self, at: usize, amount: u8) {
         for other in (0..3).filter(|other| *other != at) {
             for (from, to) in [(at, other), (other, at)] {

@@ -14,8 +14,8 @@ use std::{
 
 use super::conn::Conn;
 
-/// A set of publishers, each in its own thread. They end when this value is dropped: after a failed test, they would
-/// otherwise publish to the next cluster on the same ports.
+/// A set of publishers, each in its own thread. Dropping this value stops them. Otherwise, the publishers of a failed
+/// test would publish to the next cluster that uses the same ports.
 pub(crate) struct Publishers {
     nodes: Arc<Mutex<Vec<SocketAddr>>>,
     stop: Arc<AtomicBool>,

@@ -54,8 +54,8 @@ impl ClockSync {
         self.phase.unsynchronised_reason()
     }
 
-    /// Returns the maximum difference between the cluster time of `model` and that of a majority, in the time from
-    /// `from_ns` to `until_ns`.
+    /// Returns the error bound of `model` between `from_ns` and `until_ns`: the maximum difference between its cluster
+    /// time and the cluster times of a majority of voters.
     pub(super) fn quorum_bound(&self, model: &ClockModel, from_ns: i64, until_ns: i64) -> Option<Bound> {
         let reach = |place: usize, at_ns: i64| {
             let ahead_ns = model.ahead_at(at_ns);
@@ -67,7 +67,7 @@ impl ClockSync {
             )
         };
         let others = (0..self.peers.len()).filter_map(|place| {
-            // The difference is largest at the start or at the end, so only these two times are checked.
+            // The difference is largest at `from_ns` or at `until_ns`, so check only these two times.
             let reach_ns = reach(place, from_ns)?.max(reach(place, until_ns)?);
             let ends_ns = self.peers[place].expires_ns()?;
             Some(PeerDistance {

@@ -29,7 +29,7 @@ pub enum SyncEvent {
     ClusterSet {
         by_ns: i64,
     },
-    /// This machine's wall clock was set, or its monotonic clock stopped.
+    /// Somebody set this machine's wall clock, or the machine's monotonic clock stopped.
     ClockSet {
         by_ns: i64,
     },

@@ -1,5 +1,5 @@
-//! Decides when this node starts to use a clock model, and when it gives the model up. A clock model converts the
-//! node's monotonic time to cluster time.
+//! Decides when this node starts to use a clock model, and when it leaves the model. A clock model converts the node's
+//! monotonic time to cluster time.
 
 use super::{
     BOOTSTRAP_WAIT_NS, ClockSync, LEAVE_DELAY_NS, MAX_SLEW_PPB, MAX_SYNCHRONISED_BOUND_NS, Now, SLEW_TIME_S,
@@ -19,8 +19,8 @@ const SAME_MODEL_TOLERANCE_NS: i64 = MS;
 pub(super) enum Phase {
     /// The node has no clock model, because it has just started or has left its clock model.
     Waiting {
-        /// The monotonic time since which a majority of wall clocks has agreed. It stays `None` while peers may still
-        /// rely on this node's old clock model.
+        /// When a majority of wall clocks began to agree, as a monotonic time. It stays `None` as long as peers could
+        /// still be relying on this node's old clock model.
         agreed_ns: Option<i64>,
     },
     /// The node uses a clock model, and peers may rely on it.
@@ -30,8 +30,8 @@ pub(super) enum Phase {
         /// model.
         leave_reason: Option<(LeaveReason, i64)>,
     },
-    /// The node stops using its clock model at `until_ns`. Until then, the model must not change, because peers may
-    /// still rely on it.
+    /// The node stops using its clock model at `until_ns`. Until then, the model must not change, because peers could
+    /// still be relying on it.
     Leaving {
         model: ClockModel,
         leave_reason: LeaveReason,
@@ -133,7 +133,7 @@ impl ClockSync {
         )
     }
 
-    /// Returns one pair for each other voter whose clock model is steady: the voter's peer index, and the voter's
+    /// Returns `(peer index, offset)` for each other voter whose clock model is steady. The offset is the voter's
     /// cluster time minus this node's monotonic time.
     fn steady_models(&self, now_ns: i64) -> Vec<(usize, Interval)> {
         let voters = self
@@ -146,11 +146,11 @@ impl ClockSync {
             .collect()
     }
 
-    /// Chooses the clock model that most peers use. Returns how far its cluster time is ahead of this node's monotonic
-    /// clock, and its rate.
+    /// Chooses the clock model that most peers use. Returns `(ahead_ns, rate_ppb)`: how far the model's cluster time is
+    /// ahead of this node's monotonic clock, and the model's rate.
     ///
-    /// Returns `None` unless a majority of voters uses the model, or the model is within [`STEP_THRESHOLD_NS`] of the agreeing
-    /// wall clocks. This node would soon leave any other model again.
+    /// The model qualifies if a majority of voters uses it, or if it is within [`STEP_THRESHOLD_NS`] of the majority's
+    /// wall clocks. Otherwise returns `None`, because this node would soon have to leave the model again.
     fn model_to_adopt(&self, now: &Now) -> Option<(i64, i64)> {
         let steady = self.steady_models(now.mono_ns);
         let wide: Vec<Interval> = steady
@@ -209,8 +209,8 @@ impl ClockSync {
             .reason_to_leave(&model, wall_lead_ns, now.mono_ns)
             .map(|new| {
                 // A node leaves its model only after the reason has lasted for `LEAVE_DELAY_NS`. Restart that delay
-                // when the reason changes to or from `Ahead`. `Ahead` can last for hours, and that time must not count
-                // for a different reason.
+                // when the reason changes to or from `Ahead`. `Ahead` can last for hours, so without a restart the next
+                // reason would skip the delay.
                 let before = leave_reason.filter(|(old, _)| old.is_ahead() == new.is_ahead());
                 (new, before.map_or(now.mono_ns, |(_, since_ns)| since_ns))
             });
@@ -242,7 +242,8 @@ impl ClockSync {
         if let Some(by_ns) = wall_lead_ns.filter(|lead_ns| *lead_ns > STEP_THRESHOLD_NS) {
             return Some(LeaveReason::Behind { by_ns });
         }
-        // If a majority has already set its cluster time back, this node follows the majority.
+        // Check `OffMajority` before `Ahead`. If a majority has already set its cluster time back, this node must
+        // follow that majority.
         if let Some(bound) = self.quorum_bound(model, now_ns, now_ns)
             && bound.ns > MAX_SYNCHRONISED_BOUND_NS
         {
@@ -253,10 +254,10 @@ impl ClockSync {
     }
 
     /// Returns whether a majority of the voters, this node included, would start a new cluster time from the wall
-    /// clocks. Only then can cluster time go back.
+    /// clocks. Cluster time can go back only if this is true.
     ///
-    /// Nodes of older releases never set cluster time back. If they are a majority, this node must not give up their
-    /// cluster time, because it would have to adopt it again.
+    /// Nodes of older releases never set cluster time back. If they are a majority, this node keeps its clock model.
+    /// Leaving would be pointless, because the node would adopt their cluster time again.
     fn majority_would_restart(&self, now_ns: i64) -> bool {
         self.is_majority(|of| {
             of.is_none_or(|place| {
@@ -266,8 +267,8 @@ impl ClockSync {
         })
     }
 
-    /// Returns whether this node would start a new cluster time from the wall clocks. It would if it has no cluster time, or
-    /// if its cluster time has been ahead of the wall clocks for a while.
+    /// Returns whether this node would start a new cluster time from the wall clocks. This is true if the node has no
+    /// cluster time, or if its cluster time has been ahead of the wall clocks for a while.
     pub(super) fn would_start_cluster_time(&self, now_ns: i64) -> bool {
         let has_no_right_time = match &self.phase {
             Phase::Waiting { .. } => true,

@@ -4,7 +4,7 @@
 use super::{Bound, ClockSync};
 use crate::peer::{MAX_SETS, VoterSets};
 
-/// How much a node's cluster time may differ from this node's cluster time.
+/// An upper bound for the difference between one node's cluster time and this node's cluster time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerDistance {
     /// The node's index among the peers, or [`None`] for this node.
@@ -50,8 +50,8 @@ impl ClockSync {
             })
     }
 
-    /// Returns the maximum difference between this node's cluster time and that of a majority. The result is valid
-    /// until nodes of the majority may leave their clock models.
+    /// Returns the maximum difference between this node's cluster time and the cluster times of the closest majority.
+    /// The result expires when that majority no longer promises to keep its clock models.
     pub(super) fn majority_within(&self, mut all: Vec<PeerDistance>) -> Option<Bound> {
         all.sort_unstable_by_key(|away| away.reach_ns);
         let mut worst = Bound {

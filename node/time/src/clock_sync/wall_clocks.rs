@@ -4,7 +4,8 @@ use super::{ClockSync, Now, SyncEvent, TOLERANCE_NS, WallClockView};
 use crate::{Interval, marzullo::agreement};
 
 impl ClockSync {
-    /// Finds the range in which a majority of the voters' wall clocks agrees, and the wall clocks outside that range.
+    /// Finds the time range that a majority of the voters' wall clocks agrees on. Also lists the wall clocks outside
+    /// that range.
     pub(super) fn compare_wall_clocks(&self, now: &Now) -> WallClockView {
         let own = Interval::around(0, TOLERANCE_NS);
         let walls: Vec<(Option<usize>, Interval)> = std::iter::once((None, own))

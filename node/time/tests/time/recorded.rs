@@ -87,7 +87,7 @@ fn every_recorded_sample_and_estimate_contains_the_true_offset() {
             measured.drift.rate_ppb()
         );
         assert!((measured.drift.slope_ppb().unwrap() - rate_ppb).abs() < 1_000);
-        // After one second, the error bound must already be as small as after a minute.
+        // The error bound must settle within one second: from then on, it must be as small as it is after a minute.
         let settled = &measured.bounds_ns[40..];
         assert!(
             settled.iter().all(|bound_ns| *bound_ns <= 200 * US),

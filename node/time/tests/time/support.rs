@@ -39,10 +39,10 @@ pub(crate) struct Machine {
     /// How far the oscillator was ahead of true time when its rate last changed, at `since_ns`.
     gained_ns: i64,
     since_ns: i64,
-    /// The true time at which the monotonic clock was zero. A suspension stops the clock, so the length of the
-    /// suspension is added here.
+    /// The origin of the monotonic clock, in true time. The clock stops during a suspension, so each suspension moves
+    /// the origin forward by its duration.
     base_ns: i64,
-    /// How far ahead of true time the wall clock was set, without the oscillator's error.
+    /// The offset that was applied to the wall clock, relative to true time. Excludes the oscillator's error.
     pub(crate) wall_ahead_ns: i64,
 }
 
@@ -108,7 +108,7 @@ enum Event {
 pub(crate) struct Net {
     pub(crate) least_ns: i64,
     pub(crate) usual_ns: i64,
-    /// Maximum delay of a message. Only one message in a hundred may take longer than `usual_ns`.
+    /// Maximum delay of a message. At most about one message in a hundred takes longer than `usual_ns`.
     pub(crate) worst_ns: i64,
     pub(crate) lost_one_in: u64,
 }
@@ -251,8 +251,8 @@ impl World {
                 let now = self.now_of(to);
                 let mut answer = self.nodes[to].clock_sync.answer_probe(now.mono_ns, &now);
                 if self.nodes[to].is_older || self.nodes[from].is_older {
-                    // Simulate an older release, which neither announces nor understands that cluster time should go
-                    // back.
+                    // Simulate an older release. It does not announce that cluster time should go back, and it ignores
+                    // this announcement from other nodes.
                     answer.may_found &= answer.course.is_none();
                 }
                 if let Some(delay_ns) = self.random_delay_ns().filter(|_| !self.cut[to][from]) {
@@ -399,7 +399,8 @@ impl World {
         self.set_ns = self.now_ns;
     }
 
-    /// Suspends the machine on which all nodes run. All monotonic clocks stop, and the wall clocks continue.
+    /// Simulates the suspension of a single machine that runs all nodes. All monotonic clocks stop, and the wall clocks
+    /// continue.
     pub(crate) fn suspend_all(&mut self, span_ns: i64) {
         for node in &mut self.nodes {
             node.machine.base_ns += span_ns;
@@ -427,7 +428,7 @@ impl World {
         self.set_ns = self.now_ns;
     }
 
-    /// Gives every node the list of members again, as a real node does repeatedly.
+    /// Passes the unchanged member list to every node again. Real nodes receive this list repeatedly, too.
     pub(crate) fn resend_member_list(&mut self) {
         for node in 0..self.nodes.len() {
             let others = (0..self.nodes.len()).filter(|other| *other != node);

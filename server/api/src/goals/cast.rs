@@ -18,7 +18,8 @@ pub struct SceneNodes {
 }
 
 impl SceneNodes {
-    /// Chooses the nodes, or returns why the scene is unsafe for this cluster. The nodes refuse forbidden faults themselves.
+    /// Chooses the nodes for `scene`, or returns why the scene is unsafe for this cluster. Does not check whether the
+    /// nodes allow faults, because the nodes refuse forbidden faults themselves.
     pub fn choose(scene: Scene, nodes: &[NodeView], chosen: Option<&str>) -> Result<Self, String> {
         let cluster = ClusterSummary::of_nodes(nodes);
         if cluster.running.is_empty() {

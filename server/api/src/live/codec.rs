@@ -1,5 +1,5 @@
-//! The messages of the WebSocket `/live/page`: JSON frames in one deflate stream (RFC 1951), flushed after each frame. So
-//! text that an earlier frame contained costs almost nothing.
+//! The messages of the WebSocket `/live/page`. They are JSON frames in one deflate stream (RFC 1951), flushed after
+//! each frame. Because the frames share one stream, text that repeats an earlier frame compresses to almost nothing.
 
 use miniz_oxide::{
     DataFormat, MZError, MZFlush,
@@ -20,7 +20,8 @@ pub struct PageFrame {
 }
 
 impl PageFrame {
-    /// Returns the complete frame. `before` is the view after the previous frame.
+    /// Restores the log tails that the sender omitted (`same_tail`), and returns the complete frame. Copies the tails
+    /// from `before`, the view after the previous frame.
     pub fn into_full_frame(mut self, before: &ClusterView) -> LiveFrame {
         if let LiveFrame::Change { change, .. } = &mut self.frame {
             for node in change

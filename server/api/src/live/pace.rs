@@ -7,7 +7,8 @@ use crate::view::NodeView;
 /// The longest time between two frames on `/live/page`, in milliseconds.
 pub const IDLE_FRAME_MS: u32 = 2_000;
 
-/// Returns true if the node's state has changed since it was painted. New log positions and latencies do not count.
+/// Returns true if the node's state in `now` differs from `painted`, the state that the page shows. Ignores changes of
+/// log positions and latencies.
 pub fn node_state_changed(painted: &NodeView, now: &NodeView) -> bool {
     let flags = |node: &NodeView| [node.live, node.deposed, node.frozen, node.slow_flush_us.is_some()];
     if painted.process != now.process || flags(painted) != flags(now) || painted.standing != now.standing {

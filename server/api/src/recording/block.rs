@@ -39,8 +39,8 @@ fn serialize_as_rows<S: Serializer>(events: &[TraceEvent], serializer: S) -> Res
     serializer.collect_seq(events.iter().map(Row))
 }
 
-/// A trace event as an array of its fields, which halves the text that a jump parses. Serde reads a struct from such an
-/// array, so a new field of [`TraceEvent`] must come last and have a default.
+/// Serialises a trace event as an array of its fields. This halves the text that a seek must parse. Serde reads the
+/// array by position, so a new field of [`TraceEvent`] must come last and have a default.
 struct Row<'a>(&'a TraceEvent);
 
 impl Serialize for Row<'_> {
@@ -81,8 +81,8 @@ fn deserialize_from_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<V
     Ok(rows.into_iter().map(|row| row.0).collect())
 }
 
-/// Reads a [`Row`], and ignores extra fields at its end. A newer gateway may add such fields. In wasm, the ballot is ignored
-/// too.
+/// Deserialises a [`Row`]. Ignores extra fields at the end, because a newer gateway can add fields. The wasm build also
+/// ignores the ballot.
 struct ReadRow(TraceEvent);
 
 impl<'de> Deserialize<'de> for ReadRow {

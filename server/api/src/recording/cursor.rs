@@ -21,17 +21,17 @@ pub struct Frame {
 /// A position in a recording. It keeps one decoded block, so a step costs less than a jump.
 #[derive(Default)]
 pub struct Cursor {
-    /// The block from which `lines` were decoded.
+    /// The compressed block that is currently decoded in `lines`.
     packed: Vec<u8>,
     lines: Vec<FrameLine>,
-    /// The number of `lines` that `frame` includes.
+    /// How many of `lines` have been applied to `frame`.
     applied: usize,
     frame: Frame,
 }
 
 impl Cursor {
-    /// Returns the frame with this number, or the last frame if the number is too high. Refuses an invalid frame that a
-    /// gateway could not have written.
+    /// Returns the frame with this number, or the last frame if the number is too high. Fails if the frame is invalid,
+    /// that is, if no gateway could have written it.
     pub fn seek(&mut self, recording: &Recording, frame: usize) -> Result<&Frame, RecordingError> {
         let (packed, place) = recording.locate(frame);
         if self.packed != packed {

@@ -7,7 +7,8 @@
 //! | [`Head`] | JSON, deflated (RFC 1951) |
 //! | blocks | one line of JSON for each frame, deflated |
 //!
-//! The checksums are Adler-32 of the deflated bytes, so opening finds damage without inflating a block.
+//! The checksums are Adler-32 over the deflated bytes. So a reader can detect damage when it opens the file, without
+//! inflating any block.
 
 use std::sync::Arc;
 
@@ -38,8 +39,9 @@ pub(super) struct BlockEntry {
 }
 
 impl Head {
-    /// Selects those of `blocks` that hold this head's frames. Adds their entries to the head, and returns their
-    /// contents. `first` is the position of the head's first frame among all frames of `blocks`.
+    /// Selects the blocks that contain this head's frames. Adds an entry for each selected block to the head, and
+    /// returns the contents of these blocks. `first` is the position of the head's first frame among all frames of
+    /// `blocks`.
     pub(super) fn select_blocks<B>(
         &mut self,
         first: usize,

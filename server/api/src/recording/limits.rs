@@ -1,4 +1,4 @@
-//! The bounds of a file. A recorder stays within them, and a reader refuses more.
+//! The size limits of a recording file. A recorder stays within them, and a reader refuses a file that exceeds them.
 
 /// Maximum size of the head or of a block, when inflated.
 pub(super) const MAX_JSON_BYTES: usize = 4_000_000;

@@ -34,7 +34,8 @@ impl Recording {
         })
     }
 
-    /// Returns the file of these frames, with all elections and without a lesson. It has at least one frame.
+    /// Returns a new recording file that contains `frames` and all elections, but no lesson. The range is clamped, so
+    /// the file has at least one frame.
     pub fn export_frames(&self, frames: RangeInclusive<usize>) -> Vec<u8> {
         let (first, last) = frames.into_inner();
         let last = last.min(self.last_frame());

@@ -1,7 +1,8 @@
 //! Turns the live feed into frames. Does no I/O and reads no clock.
 //!
-//! Every change becomes one frame. A frame omits the nodes' lists of topics and groups, as the page's feed does. Only trace
-//! events are ever thinned out. They are kept in short, complete runs, so that each arrow keeps both of its ends.
+//! Every change becomes one frame. Like the page's feed, a frame omits the nodes' lists of topics and groups. Under
+//! load, the recorder drops some trace events, but no other data. It keeps trace events in short, complete runs, so
+//! that each arrow in the timeline has both of its ends.
 
 use std::{mem::take, ops::RangeInclusive};
 
@@ -60,8 +61,8 @@ impl Recorder {
         &self.view
     }
 
-    /// Returns the number that the newest frame would have in a file of the whole recording. Only valid while the recording
-    /// is shorter than ten minutes.
+    /// Returns the index of the newest frame, as it would be numbered if the whole recording were saved. Only valid
+    /// while the recording is shorter than ten minutes.
     pub fn last_frame(&self) -> usize {
         self.ring.frame_count() - 1
     }
@@ -112,7 +113,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Goes on from `view` after changes were missed, and marks the gap.
+    /// Continues recording from `view` after changes were missed, and marks the gap.
     pub fn resume(&mut self, mut view: ClusterView) {
         view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
         let before = std::mem::replace(&mut self.view, view);
@@ -129,7 +130,8 @@ impl Recorder {
         });
     }
 
-    /// Returns the file of the frames that were current during `period_ms`, or `None` if none of them is kept.
+    /// Returns a recording file with the frames that were current during `period_ms`. Returns `None` if the recorder
+    /// holds none of those frames.
     pub fn save(&self, period_ms: RangeInclusive<i64>, about: RecordingMetadata) -> Option<SavedRecording> {
         self.ring.save(&period_ms, about)
     }
@@ -168,8 +170,8 @@ impl Recorder {
         trace.len() < count
     }
 
-    /// Empties each node's log tail in `change` if the view already has the same tail. Returns the names of those
-    /// nodes.
+    /// Removes a node's log tail from `change` if the view already has the same tail. Returns the names of the nodes
+    /// whose tails were removed.
     fn drop_same_tails(&self, change: &mut Change) -> Vec<String> {
         let drop_same = |node: &mut NodeView| {
             let (old, new) = (self.view.node(&node.id)?.status.as_ref()?, node.status.as_mut()?);

@@ -14,7 +14,7 @@ use super::{
 pub(super) const RING_BYTES: usize = 20_000_000;
 /// Maximum size of the retired blocks. They stay so that a download which has just begun can finish.
 pub(super) const RETIRED_BYTES: usize = 2_000_000;
-/// Marks of one kind that are closer than this are joined.
+/// Two marks of the same kind are merged if the gap between them is shorter than this.
 const MARK_MERGE_GAP_MS: i64 = 5_000;
 
 #[derive(Default)]
@@ -22,12 +22,12 @@ pub(super) struct Ring {
     pub open: OpenBlock,
     blocks: VecDeque<Block>,
     retired: VecDeque<Arc<[u8]>>,
-    /// The time of the first frame that was ever retired.
+    /// When the recording originally began: the time of the first retired frame. `None` until a block has been retired.
     began_ms: Option<i64>,
 }
 
 impl Ring {
-    /// Compresses the open block, and retires the blocks that are too old or too many.
+    /// Compresses the open block. Then retires old blocks until the ring is within its age and size limits.
     pub(super) fn seal(&mut self) {
         let block = self.open.compress();
         let oldest_ms = block.end_ms() - KEPT_MS;

@@ -1,6 +1,6 @@
-//! Validates the contents of a file. The page's figures were written for a gateway's feed, so they rely on short lists,
-//! distinct keys, and numbers whose sums do not overflow. Raft's rules are not checked here, because a recording may show a
-//! violation of them.
+//! Validates the contents of a file. The page's figures expect data from a gateway: short lists, distinct keys, and
+//! numbers whose sums do not overflow. This module checks those assumptions. It does not check Raft's rules, because a
+//! recording is allowed to show a violation of them.
 
 use wiber_protocol::{
     event::TraceEvent,
@@ -90,8 +90,8 @@ pub(super) fn check_line(line: &FrameLine, before: &ClusterView) -> Result<(), R
     )
 }
 
-/// Limits the number of nodes in the trace, because each gets a lane in the timeline. The limit is above `NODES`,
-/// because a trace also names removed nodes.
+/// Limits the number of nodes in the trace, because each node gets a lane in the timeline. The limit is higher than
+/// `MAX_NODES`, because a trace also names removed nodes.
 pub(super) fn check_lanes(lines: &[FrameLine]) -> Result<(), RecordingError> {
     let mut nodes = Vec::new();
     for event in lines.iter().flat_map(|line| &line.trace) {
@@ -103,7 +103,7 @@ pub(super) fn check_lanes(lines: &[FrameLine]) -> Result<(), RecordingError> {
     Ok(())
 }
 
-/// Checks the rules that cannot be checked on a single line.
+/// Checks the rules that apply to a complete frame, because a single line does not show whether they hold.
 pub(super) fn check_frame(
     view: &ClusterView,
     checks: Option<&InvariantsReport>,

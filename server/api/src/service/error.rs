@@ -19,8 +19,8 @@ pub enum ServiceError {
     MembersConflict(String),
     /// 422: the request itself is invalid.
     Invalid(String),
-    /// 503: the operation failed, or its result is unknown. If it is unknown whether a message was published, the
-    /// sentence says so.
+    /// 503: the operation failed, or its result is unknown. If a publish could have succeeded anyway, the error text
+    /// says so.
     Unavailable(String),
     /// 507: the settings of the topic refuse further messages.
     TopicFull(String),

@@ -13,10 +13,11 @@ use crate::words::as_float;
 pub(super) const MIN_ATTEMPTS: u64 = 5;
 /// The least ratio between the means of neighbouring levels.
 pub(super) const MIN_LEVEL_RATIO: f64 = 1.5;
-/// The minimum distance between the means of neighbouring levels, in standard errors. It is high because every split point
-/// of the day is tested, for every name.
+/// The minimum distance between the means of neighbouring levels, in standard errors. The threshold is high to avoid
+/// false positives, because every split point of the day is tested, for every job name.
 const MIN_STANDARD_ERRORS: f64 = 4.0;
-/// A few attempts can be alike by chance, so the standard deviation counts as at least this share of the mean.
+/// The standard deviation is assumed to be at least this fraction of the mean. With only a few attempts, the measured
+/// deviation can be too small by chance.
 const MIN_DEVIATION: f64 = 0.3;
 
 /// The running-time statistics of a set of finished attempts.
@@ -38,7 +39,8 @@ impl Sample {
             .max((MIN_DEVIATION * self.mean()).powi(2))
     }
 
-    /// Uses the larger variance for both samples, because a small sample may have missed the rare long jobs.
+    /// Returns whether the two means differ by more than chance. Uses the larger variance for both samples, because a
+    /// small sample can miss the rare long jobs.
     pub(super) fn differs_from(self, other: Self) -> bool {
         let (low, high) = (self.mean().min(other.mean()), self.mean().max(other.mean()));
         let variance = self.variance().max(other.variance());
@@ -64,7 +66,7 @@ impl Sum for Sample {
     }
 }
 
-/// A time bucket in which at least one attempt has ended.
+/// A time bucket that contains at least one finished attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Period {
     pub(super) start_ms: i64,
@@ -84,8 +86,8 @@ impl Level {
         self.sample_without_outliers().mean()
     }
 
-    /// Returns the level's attempts. Leaves out the first and the last period if they are outliers, because they may contain
-    /// attempts of a neighbouring level.
+    /// Returns the statistics of the level's attempts. Leaves out the first and the last period if they are outliers,
+    /// because these periods can contain attempts of a neighbouring level.
     pub(super) fn sample_without_outliers(&self) -> Sample {
         let mut kept = self.all;
         for edge in [self.last.sample, self.first.sample] {
@@ -112,7 +114,7 @@ impl Level {
 }
 
 /// Joins the job name's three series of time buckets into one list of periods, oldest first. The series overlap and
-/// have different bucket lengths. Each attempt is counted only once, in a bucket that is as short as possible.
+/// have different bucket lengths. Each attempt is counted only once, in the shortest available bucket.
 pub(super) fn periods(name: &NameFigures, now_ms: i64) -> Vec<Period> {
     let mut periods = Vec::<Period>::new();
     for (at, buckets) in name.series.iter().enumerate().rev() {
@@ -163,8 +165,8 @@ pub(super) fn divide_into_levels(periods: &[Period]) -> Vec<Level> {
     levels
 }
 
-/// Returns the index at which splitting `periods` in two gives the least squared error. Compares the logarithms of the
-/// means, so that a single long job cannot decide the split.
+/// Returns the best index for splitting `periods` in two: the split with the least squared error. Compares the
+/// logarithms of the means, so that a single long job cannot decide the split.
 fn sharpest_change(periods: &[Period]) -> usize {
     let values: Vec<_> = periods.iter().map(|of| of.sample.mean().ln()).collect();
     let mean = values.iter().sum::<f64>() / as_float(values.len());

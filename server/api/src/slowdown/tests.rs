@@ -7,7 +7,8 @@ use super::*;
 const HOUR_S: i64 = 3_600;
 const DAY_S: i64 = 23 * HOUR_S;
 
-/// `(start time, running time in milliseconds)` of the jobs from that time on. Jobs that take 1 ms fail.
+/// `(start time, running time in milliseconds)`. From the start time on, jobs take this running time. A running time of
+/// 1 ms means that the jobs fail.
 type Phase = (i64, u32);
 /// Turns a uniform random number into a factor for one job's time.
 type Noise = fn(f64) -> f64;
@@ -61,7 +62,8 @@ fn analyse_running_time(seed: u32, name: &NameFigures, deploys: &[i64]) -> Runni
     RunningTime::from_figures("q", name, &marks.collect::<Vec<_>>(), now_ms(seed)).unwrap()
 }
 
-/// `expected` has the time of the rise, and the running time before it.
+/// Checks the detected slowdown for 20 seeds. `expected` is `(time of the rise, running time before the rise)`, or
+/// `None` if no slowdown must be found.
 #[track_caller]
 fn check_slowdown(every_s: usize, phases: &[Phase], deploys: &[i64], expected: Option<Phase>) {
     for seed in 0..20 {

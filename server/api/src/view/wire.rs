@@ -1,11 +1,11 @@
-//! Deserialises the tagged enums of the cluster view, such as [`LiveFrame`]. Serde's own code for such enums needs more
-//! memory and a larger wasm file.
+//! Hand-written deserialisation for the tagged enums of the cluster view, such as [`LiveFrame`]. The code that Serde
+//! derives for tagged enums uses more memory and makes the wasm file larger.
 
 use serde::Deserialize;
 
 use super::{Change, ClusterView, LiveFrame, ProcessState};
 
-/// The error if a field that the variant needs is missing.
+/// The error for a missing field that the variant requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field:?} of a {tag:?} is missing")]
 pub(super) struct MissingField {

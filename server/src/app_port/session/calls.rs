@@ -1,4 +1,5 @@
-//! Wiber's own calls, which travel in the command `rpc`. Their arguments and results are JSON in both encodings.
+//! Wiber's own remote calls, which clients send with the command `rpc`. Their arguments and results are JSON in both
+//! encodings.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -26,7 +27,7 @@ use crate::{
 
 const DEFAULT_HISTORY_LIMIT: u64 = 50;
 const MAX_TYPING_BYTES: usize = 1 << 10;
-/// An error can quote the client's input, and is cut at this length.
+/// Error texts are truncated to this length, because they can quote the client's input.
 const MAX_ERROR_CHARS: usize = 200;
 
 #[derive(Deserialize)]

@@ -53,7 +53,8 @@ impl Session {
                     subs.insert(subscribe.channel, subscribed);
                 }
                 Err(refusal) if refusal.is_temporary() => return Err(refusal),
-                // Only count the refusal. The connection succeeds, and the answer omits this channel.
+                // A permanent refusal of one channel does not fail the connection. Count the refusal, and omit the
+                // channel from the answer.
                 Err(refusal) => self.port.count_refusal(&refusal),
             }
         }
@@ -98,7 +99,7 @@ impl Session {
         })
     }
 
-    /// Gives the socket the rights and the lifetime of a token. Returns the seconds until the next refresh.
+    /// Applies a token's rights and expiry to the socket. Returns the seconds until the next refresh.
     async fn apply_token(
         &self,
         user: &User,

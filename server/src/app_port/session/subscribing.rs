@@ -21,7 +21,7 @@ use crate::{
     people::PresenceGuard,
 };
 
-/// The bit of `flag` with which a client asks for an error if its missed records cannot be recovered.
+/// A client sets this bit in `flag` to get an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
 /// How long a [lapsed](Source::Lapsed) subscription waits for its client to subscribe again.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
@@ -39,7 +39,8 @@ pub(super) enum Source {
     Topic(Box<Cursor>),
     /// The gateway is fetching the new epoch, because a topic from the claim `channels` has received its first record.
     Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
-    /// The client was told to subscribe again. Meanwhile it stays present and keeps its token's rights.
+    /// The client was told to subscribe again. While the gateway waits for it, the client stays in the presence list
+    /// and keeps the rights of its subscription token.
     Lapsed,
 }
 
@@ -125,9 +126,8 @@ impl Session {
         opener: OpenedBy,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
-            // Send no typing or join events on a channel from the claim `channels`. These events have no offset. On
-            // such a channel, the JavaScript SDK would treat a Protobuf publication without an offset as having offset
-            // 0.
+            // Send no typing or join events on a channel from the claim `channels`. These events have no offset. With
+            // Protobuf, the JavaScript SDK would read the missing offset as 0 on this kind of channel.
             OpenedBy::Claim => WantedEvents::News,
             OpenedBy::Client if !asked.join_leave => WantedEvents::Typing,
             OpenedBy::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
@@ -149,8 +149,8 @@ impl Session {
                 positioned: true,
                 recovered: following.is_recovered,
                 epoch: following.epoch.to_string(),
-                // Report the offset at which delivery starts, because the SDK saves it at once. If it saved the topic's
-                // end, a disconnect would lose the records that are not delivered yet.
+                // Report the offset where delivery starts, not the topic's end. The SDK saves this offset at once. If
+                // it saved the end, a disconnect would skip the records that are not delivered yet.
                 offset: following.offset,
                 data: format!(r#"{{"start":{},"end":{}}}"#, following.start, following.end).into(),
                 ..subscribed

@@ -1,5 +1,5 @@
-//! Reserves part of the cluster's topic limit and disk space for the backend. So users are refused before the backend runs
-//! out.
+//! Reserves part of the cluster's topic limit and disk space for the backend. Users' writes are refused first, so the
+//! backend can still write.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use wiber_protocol::status::{DiskStatus, LimitUse, NodeStatus};
 
 use crate::app_port::refusal::Refusal;
 
-/// The reserve for the backend is `1 / KEPT_PART` of the topic limit, and the same share of a disk.
+/// The reserve for the backend is `1 / RESERVE_DIVISOR` of the topic limit, and the same share of a disk.
 const RESERVE_DIVISOR: u64 = 5;
 /// Maximum disk space that is reserved for the backend, however large the disk is.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
@@ -52,8 +52,8 @@ impl FreeCapacity {
     }
 }
 
-/// This gateway's own estimate of the remaining capacity, and the time until which the estimate is valid. It accounts
-/// for the gateway's recent writes, which the nodes' statuses may not show yet.
+/// This gateway's own estimate, as `(remaining capacity, valid until)`. It accounts for the gateway's recent writes,
+/// because the nodes' statuses show them only after a delay.
 #[derive(Default)]
 struct Estimate(Option<(u64, Instant)>);
 

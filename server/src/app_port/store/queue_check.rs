@@ -21,7 +21,7 @@ impl QueueCheck {
                 let (topics, callers): (Vec<_>, Vec<_>) = asked.drain(..).unzip();
                 let answers = client.are_queues(&topics).await;
                 for (place, caller) in callers.into_iter().enumerate() {
-                    // The caller's socket may have closed.
+                    // Ignore a failed send. It means that the caller's socket has closed.
                     drop(caller.send(answers.as_ref().map(|all| all[place]).map_err(Clone::clone)));
                 }
             }

@@ -23,12 +23,13 @@ use crate::{
 const PAGE_RECORDS: u64 = 300;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// A subscription's source of a topic's records after `offset`.
+/// The source of a subscription: it delivers a topic's records after `offset`.
 pub(crate) struct Following {
     pub reader: Reader,
     pub epoch: Epoch,
     pub offset: u64,
-    /// Records below this offset are deleted, even if the client has already received them.
+    /// The topic's first stored offset. All records below it are deleted, including any that the client has already
+    /// received.
     pub start: u64,
     /// The reader has caught up when it has delivered this offset.
     pub end: u64,
@@ -54,7 +55,8 @@ pub(crate) struct HistoryPage {
 }
 
 impl Store {
-    /// Follows a channel from a client's `saved` offset and epoch, or else from its end. `None` for the user's own channel.
+    /// Starts reading a channel after the client's `saved` offset and epoch. Without a saved position, starts at the
+    /// channel's end. Returns `None` for the user's personal channel, which is not a topic.
     pub(crate) async fn follow(
         &self,
         user: &User,
@@ -82,8 +84,8 @@ impl Store {
         let offset = recovered(&extent).unwrap_or(extent.high_watermark);
         let mut end = offset;
         if offset < extent.high_watermark {
-            // Look up the newest record that still exists. The record at the high watermark may have expired, and the
-            // client would then wait for it forever.
+            // Look up the newest record that still exists. Do not use the high watermark: if that record has expired,
+            // the client would wait for it forever.
             let page = self.read(user, newest.limit(1), Consistency::Local).await?;
             end = match page.records.last() {
                 _ if page.high_watermark < extent.high_watermark => extent.high_watermark,
@@ -104,7 +106,8 @@ impl Store {
         }))
     }
 
-    /// Reads a page. Unless `epoch` is empty, the offset in `start` must belong to it.
+    /// Reads a page of history. `epoch` is the epoch of the offset in `start`, and must match the topic's current
+    /// epoch. An empty `epoch` skips this check.
     pub(crate) async fn history(
         &self,
         user: &User,
@@ -158,8 +161,8 @@ impl Store {
         let is_visible =
             |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
         let mut page = self.list(user, after, limit).await?;
-        // `next_after` reveals the topic of the page's last row. So extend the page until it ends with a row that the
-        // user may see.
+        // `next_after` reveals the topic of the page's last row, even if that row is hidden from the user. So extend
+        // the page until its last row is visible.
         while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
             page.conversations.retain(is_visible);
             let mut next = self
@@ -212,11 +215,12 @@ impl Store {
 
     /// Reads an up-to-date page.
     ///
-    /// First gets the topic's extent with a strong read, which concurrent users share. A local read of the page is then
-    /// usually enough. If that page is behind the extent or fails `has_start`, it is read again with a strong read.
+    /// First gets the topic's offset range with a strong read, which concurrent users share. Then reads the page with a
+    /// local read, which is usually enough. If that page is behind the offset range or fails `has_start`, reads it
+    /// again with a strong read.
     ///
-    /// `has_start` checks whether the topic still has the client's position. Only if it also fails after the strong
-    /// read does the position count as lost.
+    /// `has_start` checks whether the topic still has the client's position. The position counts as lost only if this
+    /// check also fails after the strong read.
     async fn read_current(
         &self,
         user: &User,

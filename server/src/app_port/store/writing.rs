@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// `SEND_TIMEOUT` plus `MARK_TIMEOUT` stays below the 5 s after which an SDK gives up a command.
+/// `SEND_TIMEOUT` plus `MARK_TIMEOUT` must stay below 5 s, because an SDK times out a command after 5 s.
 const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ID_BYTES: usize = 128;

@@ -1,4 +1,5 @@
-//! What a client sends. Fields that the gateway does not need are left out, and both parsers skip them.
+//! The commands that a client sends. The types omit the fields that the gateway does not need, and both parsers skip
+//! those fields.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use prost::Message;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-/// A command with an id and one request. A command that has neither is the answer to a ping.
+/// A command with an id and one request. A client answers a ping with an empty command, without id or request.
 #[derive(PartialEq, Message, Deserialize)]
 #[serde(default)]
 pub(crate) struct Command {
@@ -133,7 +134,8 @@ pub(crate) struct Publish {
 pub(crate) struct History {
     #[prost(string, tag = 1)]
     pub channel: String,
-    /// 0 asks only for the position, and a negative number for a full page.
+    /// Maximum number of records to return. With 0, the answer contains only the position. A negative number requests a
+    /// full page.
     #[prost(int32, tag = 7)]
     pub limit: i32,
     #[prost(message, optional, tag = 8)]
@@ -182,7 +184,7 @@ pub(crate) struct SubRefresh {
 #[serde(default)]
 pub(crate) struct Ignored {}
 
-/// Takes any JSON value as its text.
+/// Deserialises any JSON value into its raw text.
 pub(crate) fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     Ok(<&RawValue>::deserialize(from)?.get().into())
 }

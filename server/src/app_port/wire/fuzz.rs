@@ -48,7 +48,8 @@ fn damage(frame: &mut Vec<u8>, random: &mut StdRng) {
     frame.splice(start..end, new);
 }
 
-/// Checks that `data` comes back unchanged, and reaches a JSON client as one line that it can parse.
+/// Checks that `data` is unchanged after it is stored in a record and decoded again. Also checks that a JSON client
+/// receives it as one line of valid JSON.
 fn check_delivery(codec: Codec, data: &[u8], seed: u64) {
     let Ok(sent) = Payload::from_client_data(codec, data) else {
         return;

@@ -145,7 +145,7 @@ pub(crate) struct Subscribed {
     pub was_recovering: bool,
 }
 
-/// A new position in a channel of the claim `channels`.
+/// Tells the client its new position in a channel that the token's claim `channels` subscribed it to.
 #[derive(PartialEq, Message, Serialize)]
 pub(crate) struct Repositioned {
     #[prost(bool, tag = 1)]

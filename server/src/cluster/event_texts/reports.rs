@@ -91,7 +91,7 @@ pub(in crate::cluster) fn events_from_status(
 }
 
 /// Writes the text of the cluster event for a node that takes no part in the cluster. Returns `None` if the node takes
-/// part, or may do so soon.
+/// part, or could be about to join.
 pub(in crate::cluster) fn non_participation_event(
     status: &NodeStatus,
     members: &MemberList,
@@ -113,8 +113,8 @@ fn is_waiting(status: &NodeStatus) -> bool {
         && matches!(&status.formation, Formation::Waiting { missing } if !missing.is_empty())
 }
 
-/// Writes the text of the cluster event for a trace event. Returns `None` if the trace event is not important enough,
-/// for example if a node became a follower. Votes are not listed one by one, because the winner names them.
+/// Writes the text of the cluster event for a trace event. Returns `None` for minor events, such as a node becoming a
+/// follower. Single votes are not listed, because the winner's event names the voters.
 pub(in crate::cluster) fn event_from_trace(event: &TraceEvent) -> Option<EventText> {
     let id = &event.node;
     let detail = event.detail_text();

@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 use wiber_api::view::MAX_CLUSTER_EVENTS;
 use wiber_protocol::ids::ClusterId;
 
-/// When a step's sort key is adjusted, it keeps this distance from its neighbour, so that further steps fit in between.
+/// The distance between an adjusted sort key and the key of the neighbouring step. The gap leaves room for further
+/// steps.
 const GAP_US: i64 = 256;
 
 /// The steps of one term, in their order.

@@ -1,9 +1,10 @@
-//! Chooses one status report of each node, so that all of them can describe the same moment: a consistent cut (Chandy
-//! and Lamport, "Distributed Snapshots", 1985).
+//! Chooses one status report of each node, so that the reports can all describe the same moment: a consistent cut
+//! (Chandy and Lamport, "Distributed Snapshots", 1985).
 //!
-//! A busy log grows by hundreds of entries between two reports, so the newest reports contradict each other. All nodes
-//! report at the same regular instants, and the gateway shows the leader's newest report for which every follower has a
-//! consistent report (see [`are_consistent`]). Reports are only chosen, never changed.
+//! A busy log grows by hundreds of entries between two reports, so the nodes' newest reports contradict each other. All
+//! nodes report at the same regular instants. The gateway goes through the leader's reports, and shows the newest one
+//! that is consistent with some report of every follower (see [`are_consistent`]). Reports are only chosen, never
+//! changed.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -14,8 +15,8 @@ use wiber_protocol::status::{NodeStatus, Role};
 use super::{TrackedNode, ViewBuilder};
 use crate::cluster::pace::{self, Urgency};
 
-/// If no consistent set of reports is found for this long, the newest reports are shown. So a real contradiction is not
-/// hidden, and nodes that report at other instants than the rest are still updated.
+/// If no consistent set of reports is found for this long, the gateway shows the newest reports. This reveals real
+/// contradictions. It also keeps the page updating when a node reports at different instants than the others.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// Maximum number of reports that are kept for one node. At this limit, the newest reports are shown, as after `MAX_WAIT`.
 const MAX_REPORTS: usize = 64;
@@ -71,15 +72,15 @@ impl Reports {
     }
 }
 
-/// Returns whether both reports can be true at the same moment: neither report shows an effect of something that the
-/// other node has not done yet.
+/// Returns whether both reports can describe the same moment. They cannot if one report shows the effect of something
+/// that the other node has not done yet, such as a follower's commit index above the leader's.
 fn are_consistent(leader: &NodeStatus, other: &NodeStatus) -> bool {
     let peer = leader.peers.iter().find(|peer| peer.raft_id == other.raft_id);
     let Some(peer) = peer.filter(|_| other.term <= leader.term) else {
         return true;
     };
-    // The other node's log may be longer than the leader's if it ends with entries of an earlier leader. This is no
-    // contradiction: such entries stay until they are truncated.
+    // The other node's log can be longer than the leader's if it ends with entries from an earlier term. This is
+    // consistent, because those entries stay in the log until they are truncated.
     let ends_in_earlier_term = other.tail.last().is_some_and(|entry| entry.term < leader.term);
     other.commit_index <= leader.commit_index
         && (other.last_log_index <= leader.last_log_index || ends_in_earlier_term)
@@ -143,7 +144,7 @@ impl ViewBuilder {
         }
     }
 
-    /// Decides again which node leads, and which reports are shown.
+    /// Recomputes which leaders are deposed, and which report is shown for each node.
     pub(super) fn update_cut(&mut self) {
         self.mark_deposed();
         let places = choose_reports(&self.nodes);

@@ -114,7 +114,8 @@ impl ViewBuilder {
         }
     }
 
-    /// Returns the listed status of every connected node except `node`.
+    /// Returns the `listed` status (the last one that cluster events were created from) of every connected node except
+    /// `node`.
     fn other_live_statuses(&self, node: usize) -> Vec<&NodeStatus> {
         let others = self.nodes.iter().enumerate().filter(|(place, _)| *place != node);
         others

@@ -1,5 +1,6 @@
-//! Decides which of the nodes' reports are still valid. This needs care, because a frozen process keeps its connections
-//! open, and a leader that is cut off keeps reporting that it leads.
+//! Decides which of the nodes' reports are still valid. An open connection does not prove this, because a frozen
+//! process keeps its connections open. A node's own report does not prove it either, because a leader that is cut off
+//! keeps reporting that it leads.
 
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use wiber_protocol::status::{NodeStatus, Role};
 use super::{TrackedNode, ViewBuilder, causal_order::TermPhase};
 use crate::cluster::pace::Urgency;
 
-/// A node's silence is counted in timer ticks of this length. So a period in which the gateway itself was suspended
-/// counts as only one tick.
+/// A node's silence is counted in timer ticks of this length, not in elapsed time. If the gateway itself is suspended,
+/// the whole pause counts as one tick, so the nodes are not wrongly marked as silent.
 pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
-/// A node is silent after this many ticks without a status: at least 1.5 s. A node reports at least once a second.
+/// A node counts as silent after this many ticks without a status, which take at least 1.5 s. A healthy node reports at
+/// least once a second.
 pub(super) const SILENT_TICKS: u32 = 7;
 /// When a later term begins, the old leader counts as silent if its last status is this old. The value is longer than
-/// the interval between reports, so that a running leader does not count as silent. It is shorter than the silence that
-/// causes an election, so that a failed leader does.
+/// the interval between reports, so a running leader does not count as silent. It is shorter than the election timeout,
+/// so a failed leader counts as silent.
 const OUTDATED_LEADER_AGE: Duration = Duration::from_millis(180);
 
 /// Tracks when the gateway last received a status from a node.
@@ -25,10 +27,10 @@ pub(super) struct Liveness {
     /// The arrival of the last status. `None` while the event stream is closed.
     last: Option<Instant>,
     quiet_ticks: u32,
-    /// The process whose silence is listed as a cluster event.
+    /// The id of the node's process, if a cluster event has reported that process as silent.
     silent_pid: Option<u32>,
-    /// The term that the node led at its last status. The cluster event that reports the loss of the node takes this
-    /// value, and leaves `None`.
+    /// The node's term, if the node was the leader at its last status. Reset to `None` when a cluster event reports the
+    /// loss of the node.
     pub(super) led_term: Option<u64>,
 }
 
@@ -103,8 +105,8 @@ impl ViewBuilder {
         }
     }
 
-    /// If `status` is the node's first one in a later term, marks each leader of an earlier term as not live, unless
-    /// that leader has reported within `OUTDATED_LEADER_AGE`.
+    /// Checks the old leaders when a new term begins. If `status` is the node's first status in a later term, marks
+    /// each leader of an earlier term as not live. Skips a leader that has reported within `OUTDATED_LEADER_AGE`.
     pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
         let before = self.nodes[node].view.status.as_ref();
         if before.is_none_or(|before| before.term >= status.term) {
@@ -127,7 +129,8 @@ impl ViewBuilder {
         }
     }
 
-    /// Marks the leaders of terms that are over.
+    /// Updates each node's `deposed` flag. A leader is deposed once another member's status shows that the leader's
+    /// term is over.
     pub(super) fn mark_deposed(&mut self) {
         for node in 0..self.nodes.len() {
             let members = self.nodes.iter().filter(|other| other.view.takes_part());

@@ -10,11 +10,11 @@ use wiber_protocol::{
 use super::{TrackedNode, ViewBuilder};
 use crate::cluster::{event_texts, pace::Urgency};
 
-/// The nodes that the gateway reaches besides those of its `cluster.yaml`.
+/// The nodes that the gateway connects to, as derived from the cluster's membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// The nodes that `cluster.yaml` lacks: members, and removed members that still run. Their addresses are those of
-    /// the membership.
+    /// The nodes that are not listed in `cluster.yaml`: members, and removed members that still run. Their addresses
+    /// come from the membership.
     pub(crate) discovered: Vec<NodeSpec>,
     /// All nodes that can serve clients, configured or not.
     pub(crate) serving: Vec<NodeSpec>,
@@ -119,7 +119,8 @@ impl ViewBuilder {
                 .any(|node| node.is_configured && node.view.id == id)
         };
         let mut discovered: Vec<NodeSpec> = Vec::new();
-        // Without a running member, only `cluster.yaml` can give the cluster's current addresses.
+        // If no member is running, no node reports the cluster's current addresses. So use the addresses in
+        // `cluster.yaml`.
         if !self.visible_nodes().any(|node| node.view.takes_part()) {
             discovered.extend(
                 self.listed
@@ -187,8 +188,8 @@ mod tests {
         }
     }
 
-    /// The status of the process `raft_id` with the name `n<number>`, which knows the membership `members` of the log
-    /// index `at`.
+    /// Returns the status of the node `n<number>` with the Raft id `raft_id`. The status reports the membership
+    /// `members` as of the log index `at`.
     fn status(number: u16, raft_id: u64, at: u64, members: &[u16]) -> NodeStatus {
         let member = |number: &u16| {
             let spec = spec(*number);

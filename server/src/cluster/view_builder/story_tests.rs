@@ -12,7 +12,7 @@ struct ThreeNodeScenario {
     now: Instant,
 }
 
-/// The status of a node whose positions, and those that it knows of its peers, are all `index`.
+/// Returns a node's status with all log positions at `index`, including the positions that it reports for its peers.
 fn status(node: usize, role: Role, term: u64, index: u64) -> NodeStatus {
     let peer = |peer: usize| PeerStatus {
         id: format!("n{peer}"),

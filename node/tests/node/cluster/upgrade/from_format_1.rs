@@ -9,7 +9,8 @@ use std::{
 use super::released_binary;
 use crate::support::{NODE, cluster::Cluster};
 
-/// Returns the files of a data folder, without those that every start writes before it opens the log.
+/// Returns the files of a data folder. Skips `logs`, `node.lock` and the `lamport` files, because a node writes them at
+/// every start, before it opens the log.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).expect("a folder") {

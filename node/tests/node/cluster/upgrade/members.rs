@@ -14,7 +14,7 @@ struct DeliveryLog {
     attempts: BTreeMap<u64, u64>,
     /// When each acknowledgement was confirmed.
     confirmed: BTreeMap<u64, Instant>,
-    /// The deliveries that the group must not have made.
+    /// The invalid deliveries: a repeated attempt number, or a record that was acknowledged before the member joined.
     wrong: Vec<String>,
     is_over: bool,
 }
@@ -50,7 +50,8 @@ impl Members {
         });
     }
 
-    /// Checks that the members get all `records`, and none of them after its acknowledgement.
+    /// Checks that the members receive `records` distinct records, and that no record is redelivered after its
+    /// acknowledgement.
     pub(super) fn verify_deliveries(self, records: usize) {
         wait_for("every record is delivered", TIMEOUT, || {
             (self.0.lock().attempts.len() == records).then_some(())

@@ -1,5 +1,5 @@
-//! Uses every setting of groups, topics and streams that the release serves. None of these requests may switch the log
-//! format, and each version must find what another one has stored.
+//! Uses every setting of groups, topics and streams that the release supports. These requests must not switch the log
+//! format, and each version must be able to read the data that the other version stored.
 
 use serde_json::{Value, json};
 
@@ -147,7 +147,7 @@ fn check_round(cluster: &Cluster, round: usize) {
     }
 }
 
-/// Repeats a command until its answer begins with `prefix`, and returns the JSON behind that.
+/// Repeats a command until its answer begins with `prefix`. Returns the rest of the answer, parsed as JSON.
 fn await_json_answer(cluster: &Cluster, at: usize, command: &str, prefix: &str) -> Value {
     wait_for(&format!("`{prefix}` to `{command}`"), TIMEOUT, || {
         serde_json::from_str(cluster.conn(at).ask(command).strip_prefix(prefix)?).ok()

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::*;
 use crate::support::rows::parse_record;
 
-/// Starts a cluster whose leader coordinates the groups.
+/// Starts a cluster in log format 1. Before format 3, the leader coordinates all groups.
 fn start_before_format_3() -> Cluster {
     let mut cluster = Cluster::with_long_timeouts();
     (0..3).for_each(|at| cluster.start_node_with(at, &["--first-log-format", "1"]));
@@ -197,8 +197,8 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
     cluster.set_cut(old, 1);
     assert_eq!(next_delivery(&mut heir), (1, 2));
     cluster.set_cut(old, 0);
-    // Join the group at the old leader, and leave at once. This leave is committed after everything that the old leader
-    // had decided before. So once the member is gone, all those decisions have been applied.
+    // Join the group at the old leader, and leave at once. This leave is committed after all earlier decisions of the
+    // old leader. So once the member is gone, those decisions have been applied.
     drop(wait_for("a member at the old leader", TIMEOUT, || {
         let mut conn = cluster.conn(old);
         conn.try_ask("SUBSCRIBE t --group g")

@@ -44,7 +44,7 @@ fn groups_lists_positions_and_settings() {
     });
     wait_for("`GROUPS` shows the expected values", TIMEOUT, || {
         let mut group = listed_group(&mut conn)?;
-        // More records may be delivered during this check, so only their minimum number is known.
+        // The group can deliver more records during this check, so the test checks only lower bounds for the counts.
         let outstanding = group.as_object_mut()?.remove("outstanding")?;
         let counts = group.as_object_mut()?.remove("counts")?;
         (group == expected && outstanding.as_u64()? >= 3 && counts["running"].as_u64()? >= 2).then_some(())

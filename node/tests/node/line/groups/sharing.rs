@@ -106,7 +106,7 @@ fn a_member_that_does_not_read_does_not_delay_the_others() {
 fn members_that_acknowledge_and_leave_cost_no_record_an_attempt_unseen() {
     let cluster = start_single_node();
     publish(&mut cluster.conn(0), 1..=400);
-    // This member takes only one record. It keeps the coordinator running.
+    // This member receives only one record. It stays in the group, so that the coordinator keeps running.
     let mut staying = join_group(&cluster, 0, "--start --max-deliveries 1 --limit 1");
     assert_eq!(next_delivery(&mut staying), (1, 1));
     let mut seen = vec![1];
@@ -124,7 +124,8 @@ fn members_that_acknowledge_and_leave_cost_no_record_an_attempt_unseen() {
         let records = lines.iter().filter(|line| line.starts_with("RECORD "));
         seen.extend(records.map(|line| parse_delivery(line).offset));
     }
-    // A record whose member has just left may come after a later one.
+    // Records can arrive out of order after their member has left. So receive records until no offset up to `highest`
+    // is missing.
     let highest = *seen.iter().max().unwrap();
     let mut last = join_group(&cluster, 0, "--max-in-flight 100");
     while (1..=highest).any(|offset| !seen.contains(&offset)) {

@@ -111,7 +111,8 @@ fn each_limit_of_the_cluster_is_named_and_a_delete_makes_room() {
 fn a_listing_finds_its_page_among_thousands_of_other_names() {
     let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    // Put matches on both sides of position 2,048, because the node releases its lock after scanning that many names.
+    // The node releases its lock after scanning 2,048 names. Put matching topics on both sides of that position, to
+    // test that the scan resumes correctly.
     let rare = [0, 2_047, 2_048, 3_000, 4_499];
     for first in (0..4_500).step_by(500) {
         let line = |at| format!("PUB t.{at:04}.{} x\n", if rare.contains(&at) { "a" } else { "b" });

@@ -3,7 +3,8 @@
 use super::{field_values, publish, texts};
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
-/// Sets timers of two seconds and of an hour through a follower, and checks them after `crash`.
+/// Connects to a follower and sets timers of two seconds and of one hour. Then runs `crash`, and checks that the timers
+/// still work.
 fn check_timers_survive(crash: impl FnOnce(&mut Cluster)) {
     let mut cluster = Cluster::start_with_long_timeouts();
     let conn = &mut cluster.conn(cluster.follower());
@@ -41,7 +42,7 @@ fn check_timers_survive(crash: impl FnOnce(&mut Cluster)) {
         let delivered = field_values(conn, read, "corrected_ts")[0]
             .as_f64()
             .expect("a time");
-        // The margin is for the error of cluster time on a busy machine.
+        // Allow 0.25 s for the error of cluster time on a busy machine.
         assert!(delivered > due - 0.25, "{read}: {delivered} is before {due}");
     }
     conn.check_answer("CANCEL later gone --id c", "OK cancelled gone");
