@@ -132,7 +132,7 @@ pub(crate) struct Gateway {
     tls: Option<Https>,
     access: http::Access,
     pub(crate) app_port: Option<AppPort>,
-    /// The links with the tokens that this start has created, one on each line.
+    /// The login links for the tokens that were created during this start, one link per line.
     pub(crate) new_login_links: Option<String>,
     config: ClusterConfig,
     launcher: Launcher,
@@ -316,7 +316,7 @@ impl Gateway {
         if let Some(tell) = start_nodes
             && let Some(started) = closing.run_until_cancelled(supervisor.start_local()).await
         {
-            // The receiver is gone only during a shutdown.
+            // Ignore the error: the receiver is dropped only during a shutdown.
             let _ = tell.send(started);
         }
         let lockout = node_login::await_lockout(|| cluster.lockout_reason(), || supervisor.has_own_nodes());
@@ -324,8 +324,8 @@ impl Gateway {
         closing.cancel();
         tokio::join!(player.end(), goals.wait_until_idle());
         let nodes = async {
-            // Close the sockets before stopping the nodes. A closing socket tells its node that the WebSocket worker
-            // keeps its jobs, and the node must still run to receive that.
+            // Close the sockets before stopping the nodes. While a socket closes, it tells its node that the WebSocket
+            // worker keeps its jobs. The node must still be running to receive this message.
             sockets.wait().await;
             supervisor.shutdown().await;
         };

@@ -1,5 +1,5 @@
-//! Plays the scenes of the Goals page, one at a time. A scene runs in a task of the gateway, which undoes its changes
-//! however it ends. So a user who leaves the page leaves nothing broken.
+//! Plays the scenes of the Goals page, one at a time. Each scene runs in a task of the gateway. The task always undoes
+//! the scene's changes, even after a failure. So the cluster is restored even if the user leaves the page.
 
 mod dedup;
 mod detection;

@@ -1,9 +1,9 @@
 //! Checks the cluster's safety properties (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm",
 //! figure 3) on the nodes' own reports. Does no I/O and reads no clock.
 //!
-//! Reports are samples, and those of different nodes arrive with any delay. So no check depends on the time or the order
-//! of their arrival: a violation is a set of facts that cannot all be true in any order. If facts are missing, the check
-//! is not counted.
+//! Reports are samples, and reports from different nodes arrive with arbitrary delays. So no check depends on when or
+//! in what order reports arrive. A violation is a set of facts that contradict each other in every possible order. A
+//! check that lacks some facts counts as neither passed nor failed.
 
 mod acknowledged;
 mod leaders;
@@ -21,20 +21,20 @@ use wiber_protocol::{
     status::{NodeStatus, Role},
 };
 
-/// The number of checks that a report has passed, or the contradiction in it.
+/// `Ok` has the number of checks that a report passed. `Err` has the violation that the report revealed.
 type Outcome = Result<u64, Violation>;
 
 /// Checks the invariants on all nodes. A node is identified by its position in the view.
 #[derive(Default)]
 pub(crate) struct Checker {
     nodes: BTreeMap<usize, Reporter>,
-    /// A cluster is forgotten when no node's newest report belongs to it.
+    /// The checks of each cluster. An entry is removed when no node's newest report belongs to that cluster.
     clusters: BTreeMap<ClusterId, ClusterChecks>,
 }
 
 struct Reporter {
     newest: NodeStatus,
-    /// The number of reports on the current event stream, which belongs to one process.
+    /// The number of reports received on the current event stream. All of them come from the same process.
     reports: u64,
 }
 
@@ -51,7 +51,7 @@ struct ClusterChecks {
 impl Checker {
     /// Checks a status. Returns a sentence for each invariant that is now violated for the first time.
     pub(crate) fn check_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) -> Vec<String> {
-        // A node that has not opened its log reports zeros.
+        // Skip a node that has not opened its log yet, because it reports only zeros.
         let Some(cluster) = status.cluster_id.filter(|_| !status.members.is_empty()) else {
             self.on_disconnect(node);
             return Vec::new();
@@ -108,7 +108,8 @@ impl Checker {
         alarms
     }
 
-    /// Checks a trace event. Role events also show leaders that were replaced before they sent a status.
+    /// Checks a trace event. Role events reveal even short-lived leaders, which were replaced before they sent a
+    /// status.
     pub(crate) fn check_event(&mut self, node: usize, event: &TraceEvent) -> Option<String> {
         if event.kind != EventKind::Role || !event.detail.as_ref()?.starts_with("leads term") {
             return None;

@@ -85,7 +85,8 @@ async fn stdin_closed() {
     let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
 }
 
-/// Prints the started nodes; `wiber up` waits for this line. Returns only if the start failed.
+/// Waits until the nodes have started, and prints the line `Nodes: …`. `wiber up` waits for that line. Returns the
+/// error text if the start failed, and otherwise never returns.
 async fn report_start(started: Option<oneshot::Receiver<NodesStarted>>) -> String {
     if let Some(started) = started {
         let named = |node: &NodeSpec| format!("{} at {}", node.id, host_and_port(&node.host, node.port));

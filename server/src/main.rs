@@ -1,6 +1,6 @@
 //! `wiber-gateway`: the gateway of a Wiber cluster, with its web page.
 
-/// Unlike the allocator of glibc, mimalloc does not hold on to each thread's peak memory.
+/// Uses mimalloc, because glibc's allocator keeps each thread's peak memory allocated.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

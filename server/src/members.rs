@@ -12,7 +12,8 @@ use crate::{cluster::Cluster, own_cluster::members_from_leader, supervisor::Supe
 /// Timeout for a change. A new member first copies the whole log, and the node answers only after that.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
 
-/// A new member that the gateway does not know must ask to join within this time.
+/// If a new member is not in the gateway's configuration, it must ask to join within this time. Otherwise the change is
+/// cancelled.
 const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The body of a node's error answer.
@@ -42,7 +43,7 @@ pub(crate) async fn change(
         let answer = tokio::select! {
             biased;
             answer = admin::fetch(&spec, admin::post("/members", body.clone()), CHANGE_TIMEOUT) => answer,
-            // Also watch for the node's end, because a failed machine does not close the connection.
+            // Also stop waiting when the node ends, because a failed machine does not close the connection.
             () = supervisor.wait_until_ended(id) => return Err(outcome_unknown_error(id, "it no longer answers")),
             // Give up if the new node is unknown. Returning drops the request, which cancels the change.
             name = await_unknown_node(cluster, change) => return Err(ServiceError::UnknownNode(format!(
@@ -52,7 +53,7 @@ pub(crate) async fn change(
         };
         match answer {
             Ok((status, body)) => return read_answer(id, status, &body),
-            // The node has not received the change, so another node can take it.
+            // The connection was refused, so this node never received the change. It is safe to try the next node.
             Err(AdminError::Io(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
                 refused = ServiceError::Unavailable(format!("{id} cannot be reached: {error}."));
             }

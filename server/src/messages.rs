@@ -20,8 +20,8 @@ use crate::{
     feeds::{Feeds, Reader},
 };
 
-/// Timeout for publishing a message or changing a consumer group. A failover takes less time, so the request can still
-/// succeed after it.
+/// Timeout for publishing a message or changing a consumer group. It is longer than a failover, so a request can still
+/// succeed on the new leader.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a strong read, which needs the answers of a majority of the nodes. After the timeout, the gateway reads
 /// from one node instead.
@@ -29,7 +29,7 @@ const STRONG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// If no start offset is given, this many existing records are sent before the new ones.
 const DEFAULT_HISTORY: u64 = 50;
 
-/// Tells a client why its socket closes.
+/// The close reason that a client's socket gets when the cluster was replaced.
 pub(crate) const CLUSTER_REPLACED: &str =
     "The cluster was replaced by a new cluster. Earlier positions are invalid.";
 
@@ -97,7 +97,7 @@ impl Messages {
         self.feeds.tails.end_of(topic).await
     }
 
-    /// Returns a clone whose members and pulls have the name of this worker.
+    /// Returns a clone that identifies itself as `worker` when it joins a group or pulls records.
     pub(crate) fn as_worker(&self, worker: wiber_client::WorkerInfo) -> Result<Self, LineError> {
         Ok(Self {
             client: self.client.as_worker(worker)?,
@@ -128,8 +128,8 @@ impl Messages {
                 .await
         };
         let published = published.map_err(|error| publish_error(error, id))?;
-        // If the gateway created the id, the duplicate comes from a retry by the client library. The user need not
-        // know.
+        // If the gateway generated the id, a duplicate can only come from a retry by the client library. Do not report
+        // it to the user.
         let is_duplicate = published.duplicate && !is_new_id;
         let verb = if is_duplicate { "duplicate" } else { "published" };
         let mut status = format!("OK {verb} {}", published.id);
@@ -170,8 +170,8 @@ impl Messages {
         })
     }
 
-    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`]. A node answers strong reads one
-    /// after the other, so concurrent sockets share one request for the topic's end.
+    /// Returns the start offset for a conversation's socket; see [`first_offset`]. Concurrent sockets share one request
+    /// for the topic's end, because a node answers strong reads one at a time.
     pub(crate) async fn socket_start_offset(
         &self,
         convo: &str,
@@ -205,15 +205,16 @@ impl Messages {
         connected.map(|id| id.to_string()).or_else(|| self.cluster.id())
     }
 
-    /// Returns whether a connected node belongs to the cluster `id`, or `None` if none has named its cluster.
+    /// Returns whether any connected node belongs to the cluster `id`. Returns `None` if no node has reported its
+    /// cluster id yet.
     pub(crate) fn is_of_cluster(&self, id: &str) -> Option<bool> {
         let ids = self.cluster.watch_cluster_ids();
         let ids = ids.borrow();
         (!ids.is_empty()).then(|| ids.iter().any(|known| known.to_string() == id))
     }
 
-    /// Joins a consumer group. The returned future completes when the cluster is [recreated](Cluster::wait_until_recreated),
-    /// because the group is then gone.
+    /// Joins a consumer group. Also returns a future that completes when the cluster is
+    /// [recreated](Cluster::wait_until_recreated). The group no longer exists at that point.
     pub(crate) fn join(
         &self,
         topic: &str,

@@ -37,10 +37,12 @@ pub(crate) struct AddressTracker {
 }
 
 impl AddressTracker {
-    /// Runs until it is dropped. `listed` has the nodes with which the gateway has started.
+    /// Follows the nodes' address changes until the future is dropped. `listed` holds the nodes that were configured
+    /// when the gateway started.
     pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
         let (configured, mut content) = (listed.len(), Vec::new());
-        // `stored` has the address of each voter, by cluster and name. `announced` has the changed addresses, by name.
+        // `stored` maps (cluster, node name) to the voter's last seen address in the membership. `announced` maps a
+        // node name to its new address, once that address has changed.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -81,8 +83,8 @@ impl AddressTracker {
         }
     }
 
-    /// Returns whether the node at this address has the right name. If any members are running, the node must also belong to
-    /// their cluster.
+    /// Returns whether the node at the address of `spec` reports the name `spec.id`. If any members are running, the
+    /// node must also belong to their cluster.
     async fn is_reachable_at(&self, spec: &NodeSpec) -> bool {
         let answer = admin::fetch(spec, admin::get("/status"), STATUS_TIMEOUT).await;
         let status = answer
@@ -95,8 +97,8 @@ impl AddressTracker {
     }
 }
 
-/// Returns the content and the nodes of the configuration file, if it differs from `before`. An invalid file gives
-/// `None`, because the nodes already report it.
+/// Reads the configuration file, and returns its content and its nodes. Returns `None` if the content equals `before`.
+/// Also returns `None` for an invalid file, because the nodes already report that error.
 fn read_changed(path: &Path, before: &[u8]) -> Option<(Vec<u8>, Vec<NodeSpec>)> {
     // Read only regular files, because a pipe can be read only once.
     let content = path

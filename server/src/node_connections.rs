@@ -1,8 +1,9 @@
 //! Opens the client library's connections to the nodes.
 //!
-//! Each subscription, member and waiting pull needs a connection. The first ones get their own TCP connection, which is
-//! fastest. All others get a [channel](wiber_net::channels) of one shared connection to the node, and so cost no file
-//! descriptor. If a node is too old for channels, further TCP connections are opened, and each counts as one waiting client.
+//! Each subscription, member and waiting pull needs a connection. The first connections are separate TCP connections,
+//! which are fastest. Each further connection is a [channel](wiber_net::channels) within one shared connection to the
+//! node, and so needs no file descriptor. If a node is too old for channels, more TCP connections are opened instead,
+//! and each counts as one waiting client.
 
 use std::{
     collections::BTreeMap,
@@ -30,9 +31,9 @@ use wiber_protocol::config::ClusterConfig;
 
 use crate::connections::Connections;
 
-/// A failure to connect is cached for this long, and returned to the next readers too.
+/// A failure to connect is cached for this long. Meanwhile, other readers get the same error without a new attempt.
 const FAILURE_LIFETIME: Duration = Duration::from_millis(100);
-/// A node without channels is asked again after this time, because it may have been upgraded.
+/// If a node does not support channels, the gateway asks it again after this time, in case it has been upgraded.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_ANSWER_BYTES: usize = 1 << 10;
@@ -61,8 +62,8 @@ impl SharedConnection {
     }
 }
 
-/// The slot for a node's shared connection. Its write lock is held while the connection is opened, so all waiting
-/// callers then continue together.
+/// The slot for a node's shared connection. The write lock is held while the connection is being opened. When the lock
+/// is released, all waiting callers continue together.
 type SharedSlot = Arc<tokio::sync::RwLock<SharedConnection>>;
 
 struct NodeConnections {
@@ -103,7 +104,7 @@ async fn open_shared(connector: &Connector, node: &NodeSpec) -> io::Result<Share
 }
 
 impl NodeConnections {
-    /// Returns `None` if the node is too old for channels.
+    /// Opens a channel on the shared connection to `node`. Returns `None` if the node is too old for channels.
     async fn channel(&self, node: &NodeSpec) -> io::Result<Option<Channel>> {
         let slot = self
             .shared
@@ -119,9 +120,9 @@ impl NodeConnections {
             if let Some(known) = shared.channel() {
                 return known;
             }
-            // Connect in a separate task, which goes on even if this reader times out. Many readers may be queued for
-            // the connection, each with little time left. If each timeout aborted the attempt, no attempt might ever
-            // finish.
+            // Connect in a separate task, which continues even if this reader times out. Many readers can be waiting
+            // for the connection, each close to its timeout. If every timeout aborted the attempt, the connection might
+            // never be established.
             let (connector, node) = (self.connector.clone(), node.clone());
             let opening = tokio::spawn(async move {
                 let opened = timeout(OPEN_TIMEOUT, open_shared(&connector, &node)).await;
@@ -185,7 +186,7 @@ impl fmt::Debug for NodeConnections {
     }
 }
 
-/// The receiving half of a connection, with the permission for its file descriptor.
+/// The receiving half of a connection. It holds the permit that accounts for the connection's file descriptor.
 struct CountedReader<P>(Incoming, P);
 
 impl<P: Unpin> AsyncRead for CountedReader<P> {

@@ -143,7 +143,7 @@ impl Reader {
             };
             tokio::select! {
                 () = sleep(pause) => {}
-                // Cannot fail, because this task keeps the supervisor alive.
+                // `changed` cannot fail, because this task keeps the supervisor, and with it the sender, alive.
                 _ = state.changed() => {}
             }
         }

@@ -1,4 +1,4 @@
-//! The TLS settings and the user with which the gateway connects to the nodes.
+//! The TLS settings and the user that the gateway uses to connect to the nodes.
 
 use std::{net::IpAddr, path::Path, time::Duration};
 
@@ -37,9 +37,9 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
     Ok(())
 }
 
-/// Returns once `lockout` has reported, without interruption for [`denial::PATIENCE`], that the nodes refuse the
-/// gateway's login. If the gateway has started nodes itself, keeps logging the error instead, because ending the
-/// gateway would stop these nodes.
+/// Returns when the gateway is locked out: `lockout` has reported a refused login continuously for
+/// [`denial::PATIENCE`]. If the gateway has started nodes itself, keeps logging the error instead of returning, because
+/// ending the gateway would stop these nodes.
 pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_nodes: impl Fn() -> bool) {
     let mut since = Instant::now();
     loop {

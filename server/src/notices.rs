@@ -1,9 +1,9 @@
-//! Warns about two problems that only the gateway can notice: its own certificates expire, or a new cluster has replaced the
-//! known one.
+//! Warns about two problems that only the gateway can notice: its own certificates expire, or a new cluster has
+//! replaced the known cluster.
 //!
-//! Nodes whose folders are all empty cannot know of an earlier cluster. So the gateway remembers the cluster's id in two
-//! files: one in its data root, and one beside `cluster.yaml`. The second file survives a missing volume and a wrong
-//! `--data-root`. Either folder may be read-only.
+//! If all nodes start with empty folders, they cannot detect that an earlier cluster existed. So the gateway stores the
+//! cluster's id in two files: one in its data root, and one beside `cluster.yaml`. The second file survives a missing
+//! volume and a wrong `--data-root`. Both writes are optional, because either folder can be read-only.
 
 use std::{
     fs,
@@ -44,7 +44,7 @@ impl Notices {
         })
     }
 
-    /// Logs the warnings until `closing` is cancelled. `running` has the clusters of the running nodes.
+    /// Logs the warnings until `closing` is cancelled. `running` holds the cluster ids that the running nodes report.
     pub(crate) fn start(self: &Arc<Self>, running: watch::Receiver<ClusterIds>, closing: &CancellationToken) {
         let notices = self.clone();
         let certificates = expiry::watch(move || notices.expiry_warnings(), |text| tracing::warn!("{text}"));
@@ -80,8 +80,8 @@ impl Notices {
     async fn watch_cluster_id(self: Arc<Self>, mut running: watch::Receiver<ClusterIds>) {
         let mut known = None;
         loop {
-            // Wait until all nodes agree on one new cluster id. If they are in several clusters, they report that
-            // themselves.
+            // Wait until all nodes agree on one new cluster id. If the nodes belong to different clusters, they warn
+            // about that themselves.
             let is_other = |ids: &ClusterIds| ids.len() == 1 && ids.first() != known.as_ref();
             let Ok(Some(id)) = running.wait_for(is_other).await.map(|ids| ids.first().copied()) else {
                 return;
@@ -95,7 +95,7 @@ impl Notices {
         }
     }
 
-    /// Remembers the cluster `id`, and warns if another one was known. Blocks the thread.
+    /// Writes the cluster `id` to both files. Warns if `before` or a file held a different id. Blocks the thread.
     fn remember_cluster(&self, id: ClusterId, before: Option<ClusterId>) {
         let read = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<ClusterId>().ok();
         let mut replaced = before;

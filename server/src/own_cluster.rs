@@ -1,5 +1,5 @@
-//! Prevents the gateway from sending admin requests to nodes of another cluster. It uses the rule of [`Census`], which the
-//! client library already applies to messages.
+//! Prevents the gateway from sending admin requests to nodes of another cluster. [`Census`] decides which cluster is
+//! the right one. The client library applies the same rule to messages.
 
 use wiber_api::{
     service::ServiceError,

@@ -1,6 +1,6 @@
-//! The state about an application's users that all gateways of a cluster share: the changes (*news*) of their conversations,
-//! who was removed, and who is present or typing. The number of connections to the nodes does not depend on the number of
-//! users.
+//! The state of an application's users that all gateways of a cluster share: changes to their conversations (called
+//! *news*), removed users, and which users are present or typing. The number of connections to the nodes does not
+//! depend on the number of users.
 
 mod presence;
 
@@ -24,20 +24,21 @@ use self::presence::{HEARTBEAT_INTERVAL, NoticeKind, Presence};
 
 /// News and presence changes are batched for this long, so a busy gateway handles at most 50 batches of each per second.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of frames in a round, which is 6 MB a second. Further changes of presence wait.
+/// Maximum number of presence frames that are sent per round. This limits presence traffic to 6 MB a second. Further
+/// changes wait for the next round.
 const FRAMES_PER_ROUND: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a user waits for the first contact between this gateway and the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An event that may have to be sent to the sockets of this gateway.
+/// An event that the gateway forwards to its sockets, if it concerns any of them.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     /// A conversation of `user` has changed.
     News { user: &'a str, news: &'a News },
-    /// News is missing, so all users must list their conversations again.
+    /// Some news was lost, so all users must list their conversations again.
     NewsLost,
-    /// Users were removed. [`People::is_removed`] tells which.
+    /// Some users were removed. Call [`People::is_removed`] to check a particular user.
     Removal,
     Join {
         channel: &'a str,
@@ -54,7 +55,7 @@ pub(crate) enum Event<'a> {
     },
 }
 
-/// The proof that a user's token was newer than the user's last removal.
+/// The result of `People::admit`: proof that a user's token was issued after the user's last removal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Admission {
     key: [u8; 16],
@@ -89,7 +90,7 @@ struct Shared {
     client: Client,
     /// The times of the removals since this gateway started. The cluster limits the number of removed users.
     removals: Mutex<HashMap<[u8; 16], i64>>,
-    /// Whether the feed of news has its first position.
+    /// Whether the news feed has its start position. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
     presence: Mutex<Presence>,
     presence_changed: Notify,
@@ -129,7 +130,8 @@ impl People {
         }
     }
 
-    /// Checks a token's `iat` against the user's last removal. The sink gets all news and removals that come after this call.
+    /// Admits the user if the token was issued (`iat_s`) after the user's last removal, or if the user was never
+    /// removed. All news and removals after this call are passed to the sink.
     pub(crate) async fn admit(&self, user: &str, iat_s: Option<i64>) -> Result<Admission, NotAdmitted> {
         let mut follows = self.shared.follows_news.subscribe();
         if timeout(START_TIMEOUT, follows.wait_for(|follows| *follows))
@@ -225,8 +227,8 @@ impl Shared {
             sink(Event::NewsLost);
         }
         for news in &page.news {
-            // A conversation's topic must list the two names in sorted order. If it does not, the two people have no
-            // rights in that topic, so do not notify them.
+            // Skip a topic whose two names are not in sorted order. It is not a valid conversation: the two people have
+            // no rights in it, so they must not be notified.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
                     sink(Event::News { user, news });

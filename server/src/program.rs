@@ -41,7 +41,7 @@ pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
             }
             Err(help) => help.exit(),
         };
-    // The nodes inherit the variable. With a wrong value, none of them would start.
+    // Validate `PIN_VARIABLE` now. The nodes inherit it, and none of them would start with an invalid value.
     if let Err(error) = parse_pin(std::env::var_os(PIN_VARIABLE)) {
         eprintln!("wiber-gateway: {error}");
         return Ok(ExitCode::from(STARTUP_ERROR));

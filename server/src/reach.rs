@@ -49,7 +49,7 @@ pub(crate) struct ReachOptions {
     tls_key: Option<PathBuf>,
 }
 
-/// Returns an origin as browsers write it.
+/// Parses an origin, and normalizes it to the form that browsers send in the `Origin` header.
 fn parse_origin(text: &str) -> Result<String, &'static str> {
     let url = url::Url::parse(text)
         .ok()
@@ -58,7 +58,7 @@ fn parse_origin(text: &str) -> Result<String, &'static str> {
         .ok_or("expected an origin without a path and without `*`, such as https://shop.example.org")
 }
 
-/// Returns the address under which this machine reaches a listener.
+/// Returns the address that this machine can use to connect to a listener bound to `address`.
 pub(crate) fn locally_reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
@@ -96,7 +96,7 @@ impl ReachOptions {
         self.public_url.as_ref().map_or("", PublicUrl::prefix)
     }
 
-    /// Returns the URL under which this machine reaches a gateway that listens on `address`.
+    /// Returns the gateway's URL for clients on this machine. The gateway listens on `address`.
     pub(crate) fn local_url(&self, address: SocketAddr) -> String {
         let address = locally_reachable(address);
         format!("{}://{address}{}/", self.scheme(), self.prefix())

@@ -17,7 +17,7 @@ use wiber_api::{
 
 use crate::cluster::{Cluster, now_ms};
 
-/// The last ten minutes of the cluster. Clones share them.
+/// The recording of the cluster's last ten minutes. Clones share the recording.
 #[derive(Clone)]
 pub(crate) struct Recordings {
     cluster: Cluster,
@@ -64,7 +64,7 @@ impl Recordings {
         }
     }
 
-    /// Returns the file of a period, or `None` if no frame of it is kept.
+    /// Returns the recording file for `period_ms`, or `None` if the recorder has no frame from that period.
     pub(crate) async fn save(
         self,
         period_ms: RangeInclusive<i64>,

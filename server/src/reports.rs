@@ -1,4 +1,4 @@
-//! Gets the reports of the nodes' admin ports.
+//! Fetches reports from the nodes' admin ports.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use wiber_net::admin;
 
 use crate::{cluster::Cluster, own_cluster::members_from_leader};
 
-/// Gets a report from the leader, or else from another member. Returns `None` if the nodes give no such report.
+/// Fetches the report at `path` from the leader, or from another member if that fails. Returns `None` if the node does
+/// not support the report or denies access, or if no member is running.
 pub(crate) async fn fetch_report<T: DeserializeOwned>(
     cluster: &Cluster,
     path: &str,

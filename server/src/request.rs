@@ -24,7 +24,7 @@ pub(crate) use self::{
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 
-/// A response extension for the audit log: whether the handler knows that the request has changed nothing.
+/// A response extension for the audit log. The handler sets it to true if the request certainly changed nothing.
 #[derive(Clone, Copy)]
 pub(crate) struct IsRoutine(pub(crate) bool);
 

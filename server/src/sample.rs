@@ -1,5 +1,6 @@
-//! Sample traffic for an empty cluster: a shop with two workers, a customer who orders in bursts, and a quiet one. Order 4711
-//! fails until somebody restocks its item, and holds up the later orders of its store. [`billing`] adds two queues.
+//! Sample traffic for an empty cluster: a shop with two workers and two customers. The busy customer orders in bursts,
+//! and the quiet customer at a slow, steady rate. Order 4711 fails until somebody restocks its item, and blocks the
+//! later orders of its store meanwhile. [`billing`] adds two queues.
 
 mod billing;
 
@@ -24,8 +25,8 @@ use wiber_protocol::{
 const ORDERS: &str = "sample.orders";
 const SHIPMENTS: &str = "sample.shipments";
 const STOCK: &str = "sample.stock";
-/// The sample's topics. [`ORDERS`] is created first and deleted last. So if it does not exist, nothing of the sample is
-/// left.
+/// The sample's topics. [`ORDERS`] is created first and deleted last. So if `ORDERS` does not exist, no other part of
+/// the sample exists either.
 const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
 const GROUP: &str = "shipping";
 /// Only topics with this description are deleted.
@@ -34,8 +35,8 @@ const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
 /// The number of orders that are published right at the start.
 const EARLY_ORDERS: usize = 30;
-/// The busy customer's number of stores. This customer sends `BURST_ORDERS` orders at once every ten seconds. The quiet customer
-/// orders every two seconds.
+/// The number of stores of the busy customer, who sends `BURST_ORDERS` orders at once every ten seconds. The quiet
+/// customer sends an order every two seconds.
 const STORE_COUNT: usize = 8;
 const BURST_ORDERS: usize = 24;
 const SHIPPING_TIME: Duration = Duration::from_millis(500);
@@ -65,7 +66,7 @@ impl Sample {
         self.stop.lock().as_ref().is_some_and(|stop| !stop.is_cancelled())
     }
 
-    /// While the traffic runs, returns whether the failing order is shipped.
+    /// Returns whether the failing order has been shipped, or `None` if the traffic is not running.
     pub(crate) fn is_solved(&self) -> Option<bool> {
         self.is_running().then(|| self.is_shipped.load(Ordering::Relaxed))
     }
@@ -76,7 +77,8 @@ impl Sample {
         Ok(listed.first().is_some_and(is_sample_topic))
     }
 
-    /// Starts from the beginning, unless the traffic runs.
+    /// Starts the sample traffic from the beginning. Does nothing if the traffic is already running or is being
+    /// removed.
     pub(crate) async fn start(&self, client: &Client) -> anyhow::Result<()> {
         let Ok(turn) = self.turn.clone().try_acquire_owned() else {
             return Ok(());

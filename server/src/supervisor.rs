@@ -54,7 +54,8 @@ pub(crate) struct Supervisor {
 }
 
 struct Inner {
-    /// The configured nodes in the order of `cluster.yaml`, then the others. A slot keeps its position for ever.
+    /// The configured nodes in the order of `cluster.yaml`, followed by the members that the file lacks. A slot's index
+    /// never changes.
     slots: RwLock<Vec<Arc<NodeSlot>>>,
     launcher: Launcher,
     cluster: Cluster,
@@ -103,7 +104,7 @@ impl Supervisor {
     /// Adds a member that `cluster.yaml` lacks. Returns its position, which is the same in the cluster view.
     pub(crate) async fn add(&self, spec: NodeSpec) -> usize {
         let lock = LockFile::new(&self.inner.launcher.data_root, &spec.id);
-        // Looking up the host name blocks.
+        // Create the slot on the blocking pool, because `NodeSlot::new` looks up the host name.
         let slot = tokio::task::spawn_blocking(move || Arc::new(NodeSlot::new(spec, lock, false)));
         let slot = slot.await.expect("looking up a host name does not panic");
         let index = {
@@ -159,7 +160,7 @@ impl Supervisor {
         self.slot(index).state.subscribe()
     }
 
-    /// Waits until a node's process has ended or, on another machine, no longer answers.
+    /// Waits until a node's process has ended. For a node on another machine, waits until the node no longer answers.
     pub(crate) async fn wait_until_ended(&self, node: &str) {
         if let Ok(index) = self.index_of(node) {
             // An error is impossible, because the slot keeps the sender of the state.
@@ -167,7 +168,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether any node was started by a gateway. This gateway would stop or restart such a node.
+    /// Returns whether this gateway would stop or restart any node. That applies only to nodes that a gateway started.
     pub(crate) fn has_own_nodes(&self) -> bool {
         self.slots().iter().any(|(_, slot)| {
             let current = slot.current.lock();
@@ -181,7 +182,8 @@ impl Supervisor {
     }
 
     /// Records that the process `pid` answered on the node's admin port. Returns false if the caller must ignore the
-    /// answer, because the node already has another process or is being started, or the process belongs to another gateway.
+    /// answer. That is the case if the node already has another process, if the node is being started, or if the
+    /// process belongs to another gateway.
     pub(crate) fn admin_port_answered(&self, index: usize, pid: u32) -> bool {
         let slot = self.slot(index);
         let known = slot.current.lock().process.as_ref().map(|process| process.pid);
@@ -189,8 +191,8 @@ impl Supervisor {
             Some(known) if known != pid => return false,
             Some(_) => {}
             None => {
-                // Give up if an action on the node is in progress, for the reason given in `adopt_by_locks`. The caller
-                // connects again.
+                // Give up if an action on the node is in progress; `adopt_by_locks` explains why. The caller then
+                // reconnects and tries again.
                 let Ok(_no_action) = slot.action.try_lock() else {
                     return false;
                 };
@@ -260,8 +262,9 @@ impl Supervisor {
 
     fn adopt_by_locks(&self) {
         for (index, slot) in self.slots() {
-            // Skip a node while an action on it runs. A new child can take its lock file before the start has assigned
-            // it to the node, and would then be adopted as the process of an earlier gateway.
+            // Skip a node while an action on it is running. A newly spawned process can lock its lock file before the
+            // start action has assigned the process to the node. The process would then be mistaken for a process of an
+            // earlier gateway, and adopted.
             if let Ok(_no_action) = slot.action.try_lock() {
                 self.adopt_by_lock(index);
                 self.check_frozen(index);
@@ -269,7 +272,7 @@ impl Supervisor {
         }
     }
 
-    /// If the node has no known process, assigns the process that holds its lock file.
+    /// If the node has no known process, adopts the process that holds the node's lock file.
     fn adopt_by_lock(&self, index: usize) {
         let slot = self.slot(index);
         if slot.is_local()
@@ -280,8 +283,8 @@ impl Supervisor {
         }
     }
 
-    /// Assigns the process with this id to a node, unless the node already has a process. Returns false if no process
-    /// with this id is running, or if the gateway may not signal it.
+    /// Assigns the process `pid` to a node, unless the node already has a process. Returns false if the process is not
+    /// running, or if the gateway lacks permission to signal it.
     fn adopt(&self, index: usize, pid: u32, by_gateway: bool) -> bool {
         let Ok(process) = Process::adopt(pid) else {
             return false;

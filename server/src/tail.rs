@@ -1,7 +1,7 @@
 //! Follows a log file like `tail -F`: returns the last existing lines, and then each new line.
 //!
-//! The file may be missing, truncated, or rotated (renamed to `<name>.1`). After a rotation, the rest of the old file
-//! is read before the new file, so no line is lost or repeated.
+//! Handles a file that is missing, truncated, or rotated (renamed to `<name>.1`). After a rotation, the rest of the old
+//! file is read before the new file, so no line is lost or repeated.
 //!
 //! Lines can be lost only if the file is truncated, or rotated again before the new file is opened.
 
@@ -15,7 +15,7 @@ use std::{
 
 /// Maximum number of lines that [`Tail::open`] returns.
 pub(crate) const MAX_TAIL_LINES: usize = 10_000;
-/// Only this number of bytes at the end of a log file is searched for its last lines.
+/// The search for a log file's last lines reads at most this many bytes from the end of the file.
 const MAX_TAIL_BYTES: u64 = 8 << 20;
 /// Maximum length of a line in bytes. The rest of a longer line is replaced by [`TRUNCATION_MARK`].
 pub(crate) const MAX_LINE_BYTES: usize = 16 << 10;
@@ -72,7 +72,7 @@ impl LineSplitter {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NewLines {
     pub(crate) lines: Vec<String>,
-    /// Whether there is more to read, so that the caller should poll again without a pause.
+    /// True if more data is waiting. The caller should then poll again without a pause.
     pub(crate) has_more: bool,
 }
 
@@ -89,7 +89,8 @@ struct OpenFile {
     file: File,
     /// The byte offset up to which the file has been read.
     position: u64,
-    /// The device and inode numbers of the open file. If the file at the path has other numbers, the log was rotated.
+    /// The device and inode numbers of the open file. If the file now at the path has different numbers, the log was
+    /// rotated.
     identity: (u64, u64),
 }
 
@@ -126,8 +127,8 @@ fn identity(metadata: &std::fs::Metadata) -> (u64, u64) {
 }
 
 impl Tail {
-    /// Opens a file and returns its last `count` lines. If it has fewer, adds the last lines of the rotated file
-    /// `<name>.1`.
+    /// Opens a file and returns its last `count` lines. If the file has fewer lines, the rest come from the end of the
+    /// rotated file `<name>.1`.
     pub(crate) fn open(path: &Path, count: usize) -> io::Result<(Self, Vec<String>)> {
         let count = count.min(MAX_TAIL_LINES);
         let mut tail = Self {

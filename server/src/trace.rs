@@ -1,5 +1,5 @@
-//! Keeps the trace events of all nodes, and works out from them what happened to one message or in one election.
-//! Does no I/O and reads no clock.
+//! Stores the trace events of all nodes. Uses them to reconstruct the path of one message, or the steps of one
+//! election. Does no I/O and reads no clock.
 
 mod archive;
 mod election;
@@ -18,7 +18,7 @@ pub(crate) use self::{
     message::TracedMessage,
 };
 
-/// A copy of a part of the archive, which can be searched without its lock.
+/// A copy of a part of the archive. It can be searched without holding the archive's lock.
 pub(crate) struct TraceExcerpt {
     events: Vec<Arc<TraceEvent>>,
     roster: roster::Roster,

@@ -1,6 +1,6 @@
-//! Keeps an hour of rates and lags from the leader's status. The status lists the most recently written topics, and the
-//! groups with the most lag. Also keeps an hour of progress for the groups that have the worst problems, are busiest, or are
-//! being viewed.
+//! Keeps one hour of rates and lags, sampled from the leader's status. That status lists only the most recently written
+//! topics, and the groups with the most lag. Also keeps one hour of progress for some groups: those with the worst
+//! problems, the busiest, and those that a user is viewing.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,8 +20,8 @@ use crate::{cluster::Cluster, reports::fetch_report};
 
 const STEP_MS: u64 = 5_000;
 const STEPS_KEPT: u64 = 720;
-/// Maximum number of names whose rates and lags are kept. At the limit, the names that have been missing from the statuses
-/// longest are dropped.
+/// Maximum number of series of rates and lags. At the limit, the series that have gone longest without appearing in a
+/// status are dropped.
 const MAX_NAMES: usize = 512;
 /// Maximum number of groups whose progress is kept. At the limit, a new group replaces the least recently updated one.
 const MAX_CHARTED_GROUPS: usize = 256;
@@ -29,7 +29,8 @@ const MAX_CHARTED_GROUPS: usize = 256;
 /// The values of [`Charts`], in the order of its fields. An unknown value is NaN.
 type Figures = [f32; 5];
 
-/// `(topic, group)`. An empty group means the topic's rate. If both are empty, the name means the whole cluster's rate.
+/// Identifies a series as `(topic, group)`. With an empty group, the series is the topic's rate. With both parts empty,
+/// it is the whole cluster's rate.
 type SeriesKey = (String, String);
 
 #[derive(Clone, Default)]

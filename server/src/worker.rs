@@ -4,7 +4,8 @@ use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, W
 
 use crate::{messages::Messages, request::ApiError};
 
-/// Returns `messages` for the worker that the parameters `worker`, `worker_version`, `worker_host` and `steps` describe.
+/// Returns a `Messages` that identifies itself as the worker from the request parameters `worker`, `worker_version`,
+/// `worker_host` and `steps`. Returns `messages` unchanged if none of them is set.
 pub(crate) fn messages_for_worker(
     messages: Messages,
     name: Option<String>,
@@ -24,7 +25,7 @@ pub(crate) fn messages_for_worker(
     Ok(messages.as_worker(worker)?)
 }
 
-/// Combines the keys `result`, `result_base64` and `result_type`.
+/// Builds a job's result from the request keys `result`, `result_base64` and `result_type`.
 pub(crate) fn parse_job_result(
     text: Option<String>,
     bytes: Option<Vec<u8>>,
@@ -50,7 +51,7 @@ pub(crate) fn parse_job_result(
     ))
 }
 
-/// Combines the keys `error`, `error_kind` and `join`.
+/// Builds a `JobFailure` from the request keys `error`, `error_kind` and `join`.
 pub(crate) fn parse_job_failure(error: Option<String>, kind: Option<&str>, join: Option<&str>) -> JobFailure {
     join.into_iter().fold(
         JobFailure::new(error.unwrap_or_default()).kind(kind),

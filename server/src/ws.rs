@@ -159,8 +159,8 @@ impl Sockets {
         self.open(upgrade, kind, frames.map(Message::Text), None)
     }
 
-    /// Accepts a WebSocket upgrade and sends `frames` until they end. Messages from the browser go to `input`. While
-    /// its channel is full, the gateway reads nothing from the browser.
+    /// Accepts a WebSocket upgrade and sends `frames` until they end. Forwards the browser's messages to `input`. While
+    /// the channel of `input` is full, the gateway stops reading from the browser.
     fn open(
         &self,
         upgrade: Upgrade,
@@ -226,14 +226,15 @@ pub(crate) struct Upgrade {
     answer: Box<Response>,
     upgraded: OnUpgrade,
     pub(crate) connection: Arc<Connection>,
-    /// The subprotocols that the client offers, as lists with commas.
+    /// The subprotocols that the client offers. Each header value is a comma-separated list.
     offered: Vec<HeaderValue>,
     /// Cancelled when the request's token is no longer valid.
     revoked: CancellationToken,
 }
 
 impl Upgrade {
-    /// Answers with the subprotocol `name`, if the client offers it. Returns whether it does.
+    /// Selects the subprotocol `name` in the upgrade answer, if the client offers it. Returns whether the client
+    /// offered it.
     pub(crate) fn select_protocol(&mut self, name: &'static str) -> bool {
         let lists = self.offered.iter().filter_map(|list| list.to_str().ok());
         let is_offered = lists

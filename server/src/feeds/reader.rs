@@ -37,7 +37,8 @@ use crate::connections::Connection;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The events of a subscription. They end only when the cluster is replaced. A reader that is not polled delays no other.
+/// A stream of a subscription's events. The stream ends only when the cluster is replaced. A reader that is not polled
+/// does not delay other readers.
 pub(crate) struct Reader {
     wanted: ReaderSpec,
     phase: Phase,
@@ -83,13 +84,14 @@ impl Reader {
         })
     }
 
-    /// Returns the id of the cluster to which the positions refer, from the first `Connected` on.
+    /// Returns the id of the cluster that this reader's positions belong to. The id is available from the first
+    /// `Connected` event on.
     pub(crate) fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
 
-    /// Returns the topic's end at the time when the reader started, or when the topic's offsets restarted. Only readers of a
-    /// single topic's feed know this value.
+    /// Returns the topic's end as it was when the reader started, or when the topic's offsets restarted. Returns `None`
+    /// unless the reader uses the feed of a single topic.
     pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
         self.end.as_ref()
     }
@@ -177,7 +179,8 @@ impl Reader {
         }
     }
 
-    /// Returns the next event, or `None` after a step that the client does not see.
+    /// Advances the reader by one step. Returns the resulting event, or `None` if the step produced no event for the
+    /// client.
     fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
         match &mut self.phase {
             Phase::Opening(start, asking) => match (*start, ready!(asking.poll_unpin(context))) {

@@ -1,4 +1,5 @@
-//! Bounds the records of all feeds together. The oldest record goes first, whether or not every reader has had it.
+//! Limits the total size and the age of the records that all feeds keep in memory. The oldest record is dropped first,
+//! even if some readers have not received it yet.
 
 use std::{
     collections::VecDeque,

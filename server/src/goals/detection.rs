@@ -29,7 +29,8 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     })
 }
 
-/// Waits until all other voters suspect the target, or all trust it, and returns their values.
+/// Waits until all other voters suspect the target (or trust it, if `is_suspected` is false). Returns their suspicion
+/// levels.
 async fn await_suspicion_levels(
     stage: &Stage,
     phase: &str,

@@ -1,4 +1,5 @@
-//! Compares a local and a strong read of one node: connected, cut off while the others store a message, and healed.
+//! Compares a local and a strong read on one node in three phases: while the node is connected, while it is cut off and
+//! the other nodes store a message, and after the partition is healed.
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
@@ -10,7 +11,7 @@ use super::{line::Exchange, stage::Stage};
 
 /// A successful read is timed this many times, because a single measurement below a millisecond is mostly noise.
 const ROUNDS: usize = 31;
-/// The number of earlier rounds, which warm the connection up and do not count.
+/// The number of extra rounds before the timed ones. They warm up the connection, and their times are ignored.
 const WARM_UP_ROUNDS: usize = 4;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
@@ -65,8 +66,9 @@ async fn compare_reads(stage: &Stage, phase: &str, stored: u64) -> anyhow::Resul
     })
 }
 
-/// Returns the local and the strong read with the median duration. The two kinds alternate, so that a busy moment slows
-/// both. If a read is refused, returns the refusal in its place and does not repeat that read.
+/// Repeats a local and a strong read, and returns the read with the median duration of each kind. The two kinds
+/// alternate, so that a load spike slows both. If a read is refused, that kind is not repeated, and the refusal is
+/// returned instead of the median.
 async fn median_reads(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
     let mut line = stage.connect(&stage.cast.target).await?;
     let mut kinds = [("local", Vec::new()), ("strong", Vec::new())];

@@ -16,7 +16,7 @@ use super::stage::Stage;
 /// The number of messages before the kill. `TOTAL_MESSAGES` is the total number.
 const MESSAGES_BEFORE_KILL: u64 = 3;
 const TOTAL_MESSAGES: u64 = 8;
-/// The figure gets at most this many found entries, and as many fetched ones.
+/// The figure shows at most this many entries that the node found on its disk, and at most this many that it fetched.
 const MAX_DRAWN_ENTRIES: usize = 6;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
@@ -63,9 +63,9 @@ async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> a
     Ok(())
 }
 
-/// Splits the end of the log into the entries that the node found on its disk and those that it fetched. An entry with
-/// a newer term than the disk's last one counts as fetched even at an index that the disk had, because it has replaced
-/// the entry there.
+/// Splits `tail` into the entries that the node found on its disk and the entries that it fetched. An entry whose term
+/// is newer than `disk.last_term` counts as fetched, even if its index is within `disk.last_index`: it has replaced the
+/// disk's entry at that index.
 fn split_found_and_fetched(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
     tail.split_at(
         tail.partition_point(|entry| entry.index <= disk.last_index && entry.term <= disk.last_term),

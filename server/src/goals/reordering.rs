@@ -1,5 +1,6 @@
-//! Delays the link from a follower to the leader, so that later messages overtake those published on the follower. One
-//! subscriber for each window receives them all, so every position of the page's slider shows real deliveries.
+//! Delays the link from a follower to the leader, so that later messages overtake the messages published on that
+//! follower. The scene opens one subscriber for each window in `WINDOWS_MS`, and each subscriber receives all messages.
+//! So every position of the page's slider shows real deliveries.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use super::{
     stage::Stage,
 };
 
-/// The link's delay in milliseconds, and the ids of the messages. The first message of each round takes that link.
+/// For each round, the link's delay in milliseconds and the ids of the messages. Only the first message of a round
+/// travels over the delayed link.
 const ROUNDS: [(i32, [&str; 3]); 2] = [(300, ["A", "B", "C"]), (800, ["D", "E", "F"])];
 /// The time between two messages of a round.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -119,7 +121,7 @@ async fn send(stage: &Stage, began: Instant) -> anyhow::Result<Vec<SeenMessage>>
     Ok(sent)
 }
 
-/// Returns the scene's messages in the order of their delivery, each with its time of origin.
+/// Returns the scene's messages in delivery order, each with its `corrected_ts`.
 async fn receive(mut line: LineConnection, began: Instant) -> anyhow::Result<Vec<(SeenMessage, f64)>> {
     let (ids, mut received) = (ROUNDS.map(|(_, ids)| ids).concat(), Vec::new());
     while received.len() < ids.len() {

@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 struct Changes {
     has_topic: bool,
     faults: Vec<Fault>,
-    /// The action that brings the target's process back.
+    /// The action that restarts or resumes the target's process.
     revival: Option<NodeAction>,
 }
 
@@ -149,7 +149,7 @@ impl Stage {
         .await
     }
 
-    /// Reads the node's own copy of the topic as soon as that copy is current.
+    /// Reads the topic on `node` with `--strong`. Retries until the node's copy is up to date and the read succeeds.
     pub(super) async fn read_current(&self, node: &str) -> anyhow::Result<Exchange> {
         self.ask_until_accepted(node, &format!("READ {} --strong", self.topic))
             .await

@@ -43,7 +43,8 @@ use crate::{
 
 pub(super) use self::restricted::provide_service;
 
-/// An extension of each request. It is cancelled when a request on the same connection has a valid token.
+/// A request extension that signals a successful login. It is cancelled as soon as any request on the same connection
+/// presents a valid token.
 #[derive(Clone)]
 pub(crate) struct Authenticated(pub(crate) CancellationToken);
 
@@ -60,7 +61,7 @@ pub(crate) struct Access {
 pub(super) struct IsLocal(pub(super) bool);
 
 impl Access {
-    /// Returns these rules for the description of the API.
+    /// Returns the access settings that the OpenAPI document describes.
     pub(super) fn security(&self) -> Security<'_> {
         let public = self.reach.public_url.as_ref();
         let port = public.map_or(Some(self.own_port), |public| public.url().port());
@@ -72,7 +73,7 @@ impl Access {
     }
 }
 
-/// Answers a method that a path of the login does not support.
+/// Answers an unsupported method on `/login` or `/logout` with 405. `methods` becomes the `Allow` header.
 async fn method_not_allowed(methods: &'static str) -> Response {
     ([(header::ALLOW, methods)], super::rest::wrong_method().await).into_response()
 }
@@ -112,8 +113,8 @@ pub(super) async fn check(
             .grant(token)
             .or_else(|| access.keyring.session(token))
     });
-    // Check a ticket even for a request from the gateway's own machine, which needs no credentials. Developers test
-    // their tickets there, and must see the same restrictions.
+    // Check a ticket even if the request comes from the gateway's own machine and so needs no credentials. Developers
+    // test their tickets on that machine, and must see the same restrictions as remote clients.
     let grant = match grant.map(Ok).or(ticket).transpose() {
         Ok(grant) => grant,
         Err(denied) => {
@@ -199,8 +200,8 @@ pub(super) async fn check_role(
     }
 }
 
-/// Builds a request that the gateway sends to itself on behalf of a user. `user` has the extensions of the user's original
-/// request.
+/// Builds a request that the gateway sends to itself on behalf of a user. `user` holds the extensions of that user's
+/// original request.
 pub(super) fn inner_request(user: &Extensions) -> Option<request::Builder> {
     let (role, is_local) = (*user.get::<UserRole>()?, *user.get::<IsLocal>()?);
     let connection = user.get::<Arc<Connection>>()?.clone();
@@ -239,8 +240,8 @@ fn role_of(place: &RequestOrigin, grant: Option<&Grant>, has_token: bool) -> Res
 }
 
 /// Returns whether to answer with an HTML page. `Accept: text/html` alone does not prove that the client is a browser:
-/// some HTTP libraries, such as Java's, send it together with `*/*` by default. Under `/api/`, such a request counts as
-/// a script's, as does one with a JSON body.
+/// some HTTP libraries, such as Java's, send it together with `*/*` by default. Under `/api/`, the client counts as a
+/// script if it accepts `*/*` but not XHTML, or if it sends a JSON body.
 pub(super) fn accepts_html(request: &Request) -> bool {
     let has = |name, text| {
         request

@@ -1,4 +1,4 @@
-//! Counts the body of every answer towards the memory budget. Each part counts until it is sent.
+//! Counts the body of every answer towards the memory budget. Each chunk of a body is counted until it has been sent.
 
 use std::{
     pin::Pin,

@@ -1,8 +1,8 @@
-//! Gives each request that deletes or reconfigures something a line in the audit log. The nodes see only the gateway's own
-//! login, so this line names the client.
+//! Writes a line to the audit log for each request that deletes or reconfigures something. The nodes see only the
+//! gateway's own login, so only this line identifies the real client.
 //!
-//! Every route with a method other than GET gets a line, unless [`UNAUDITED_PATHS`] lists it. This middleware runs before the access
-//! check, so that it also sees refusals.
+//! Every route with a method other than GET is audited, unless [`UNAUDITED_PATHS`] lists it. This middleware runs
+//! before the access check, so that it also logs refused requests.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -22,7 +22,7 @@ use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, format_fields
 
 use crate::openapi::Route;
 
-/// The paths to which a POST only publishes, reads, answers or signals a job, or logs in.
+/// The paths that are not audited. A POST to them only publishes, reads, answers or signals a job, or logs in.
 const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
     "/api/conversations/messages",
@@ -75,7 +75,7 @@ const JOB_PATH_SUFFIXES: [&str; 4] = [
     "/api/fn/cancel_job",
     "/api/fn/retry_job",
 ];
-/// The socket whose parameters can change the settings of a group.
+/// The path of the WebSocket for group members. Its query parameters can change a group's settings.
 const MEMBER_SOCKET: &str = "/live/records/{pattern}";
 /// Maximum size of a body whose arguments are shown in the audit line.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -204,8 +204,8 @@ pub(super) fn capture_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;
     };
-    // A group's route is not one of the `JOB_PATH_SUFFIXES`, but can look like one: for a group named `job`, the path also
-    // ends in `/job/cancel`. So exclude these routes.
+    // Exclude the routes of groups. They have no job id, but their paths can match `JOB_PATH_SUFFIXES`: for a group
+    // named `job`, a path ends in `/job/cancel`.
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_of_group = route.is_some_and(|route| route.contains("/api/groups/"));
     let mut arguments = Arguments {
@@ -225,7 +225,7 @@ pub(super) fn capture_arguments(request: Request) -> Request {
     })
 }
 
-/// A copy of a request's body. It goes into the line when the handler has read the body and drops it.
+/// A copy of a request's body. It is added to the audit line when the handler has read and dropped the body.
 struct Arguments {
     line: AuditLine,
     query: String,

@@ -1,5 +1,5 @@
-//! The routes behind a consumer group's dashboard page: errors by kind, the last hour's charts, an action on all
-//! matching jobs, pausing, and dismissing problems.
+//! The routes for a consumer group's dashboard page. They return the errors by kind and the last hour's charts, apply
+//! an action to all matching jobs, pause the group, and dismiss problems.
 
 mod errors;
 
@@ -68,7 +68,8 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .errors(&[504])
 }
 
-/// Lists the jobs that match a query and have a given kind of error. Finding one such job may take several pages.
+/// Lists the jobs that match `query` and have a given kind of error. The search can read several pages before it finds
+/// the first match.
 pub(super) async fn search(
     group: &Group,
     mut query: JobQuery,
@@ -231,8 +232,9 @@ async fn handle(
     Ok(Json(handled))
 }
 
-/// Redrives the dead letters at the sorted `offsets`. Skips letters from a deleted topic of the same name, because one such
-/// letter makes a node refuse the whole request. These letters come first, so a binary search finds where they end.
+/// Redrives the dead letters at the sorted `offsets`. Skips stale letters, which come from a deleted topic of the same
+/// name, because a node refuses the whole request if it contains a stale letter. Stale letters have the lowest offsets,
+/// so a binary search finds where they end.
 async fn redrive_current(group: &Group, offsets: &[u64]) -> Result<Settled, WorkError> {
     let (mut total, mut open, mut first) = (Settled::default(), 0..offsets.len(), 0);
     while !open.is_empty() && !total.is_full {

@@ -28,14 +28,14 @@ use crate::{
     request::{ApiError, Arguments, FromParams, Params},
 };
 
-/// Maximum size of a request's body, as a multiple of 1 MiB or of the message size limit, whichever is higher. So the
-/// largest message fits, even if JSON escapes triple its size, as in `\u00e9` for `é`.
+/// A request's body is limited to this factor times the message size limit, or times 1 MiB if that is more. So the
+/// largest message fits even if JSON escapes triple its size, as `\u00e9` does for `é`.
 const BODY_FACTOR: usize = 4;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Maximum total size of the large bodies of all requests. Further requests wait. A body of unknown size counts as having
-/// the maximum size until it is read.
+/// Maximum total size of the large bodies of all requests. Further requests wait. A body of unknown size reserves the
+/// maximum body size until it has been read.
 const ALL_BODIES_BYTES: usize = 1 << 30;
 /// A body up to this size never waits.
 const SMALL_BODY_BYTES: u32 = 16 << 10;
@@ -43,7 +43,7 @@ const SMALL_BODY_BYTES: u32 = 16 << 10;
 /// The state of [`limit`].
 #[derive(Clone)]
 pub(super) struct Bodies {
-    /// Has a permit for each byte.
+    /// The memory budget for request bodies: one permit per byte.
     budget: Arc<Semaphore>,
     max_bytes: usize,
 }
@@ -97,8 +97,8 @@ pub(super) async fn limit(
     }
 }
 
-/// Wraps `body`, so that dropping it shrinks the reservation `room` to the bytes that were read. This matters because a pull
-/// can wait for a long time after its body is read.
+/// Wraps `body`. Dropping the wrapper shrinks the reservation `room` to the number of bytes actually read. Otherwise a
+/// pull would keep the full reservation during its long wait for records.
 fn with_shrinking_reservation(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
     let mut received = BodyReservation { room, bytes: 0 };
     Body::new(body.map_frame(move |frame| {

@@ -1,4 +1,4 @@
-//! The routes that list clients, and act like a NATS client. They go through the nodes' admin ports.
+//! The routes that list clients, and the routes that act as a NATS client. All of them call the nodes' admin ports.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn app_users(figures: &AppFigures) -> AppUsers {
     }
 }
 
-/// Asks a node with a NATS port, or else the leader.
+/// Sends the request to a running node that has a NATS port. If no node has one, sends it to the leader.
 async fn call_as_nats_client<T: DeserializeOwned>(
     gateway: &GatewayState,
     path: &'static str,
@@ -179,8 +179,8 @@ pub(super) async fn change_consumer(
         },
     )
     .await?;
-    // A reply that is not JSON means that the consumer is missing: the reset of an unknown consumer gets "no
-    // responders", which has no body.
+    // If the reply is not JSON, report that the consumer is missing. Resetting an unknown consumer returns "no
+    // responders", and that reply has no body.
     let answer: Value = serde_json::from_str(&reply.text).map_err(|_| missing())?;
     let Some(reason) = answer["error"]["description"].as_str() else {
         return Ok(());

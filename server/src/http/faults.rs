@@ -73,7 +73,8 @@ async fn set(
     Ok(Json(fault))
 }
 
-/// Returns the key that switches faults on, if the request may use it.
+/// Returns the key that enables fault injection. Returns `None` unless the request comes from the gateway's own machine
+/// and the environment contains the key.
 fn fault_key_for(request: &Parts) -> Option<String> {
     request
         .extensions

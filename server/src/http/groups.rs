@@ -50,12 +50,13 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 pub(super) type GroupPath = PathOf<(String, String)>;
 
-/// Returns the topic and the group that make up the queue in a path.
+/// Converts a queue's path into a group's path: the queue's name is the topic, and the group is `QUEUE_GROUP`.
 pub(super) fn group_of_queue(PathOf(queue): PathOf<String>) -> GroupPath {
     PathOf((queue, QUEUE_GROUP.to_owned()))
 }
 
-/// Awaits the handler of a group's route on behalf of a queue's route. A missing group becomes a missing queue.
+/// Lets a queue's route reuse the handler of a group's route. Awaits `handler`, and reports a missing group as a
+/// missing queue.
 pub(super) async fn with_queue_errors<T>(
     handler: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, ApiError> {

@@ -13,8 +13,8 @@ use axum::{
 const SET_ON_EVERY_ANSWER: [(HeaderName, &str); 5] = [
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::X_FRAME_OPTIONS, "DENY"),
-    // Browsers must send the `Referer` header to the gateway. After a form was sent without wasm, the gateway redirects
-    // the browser to the page in this header.
+    // Let browsers send the `Referer` header to the gateway. When a page without wasm submits a form, the gateway uses
+    // this header to redirect the browser back to that page.
     (header::REFERRER_POLICY, "same-origin"),
     (
         HeaderName::from_static("cross-origin-resource-policy"),
@@ -34,8 +34,8 @@ const DENY_ALL_POLICY: HeaderValue = HeaderValue::from_static(
 /// development.
 const RELOAD_SOURCES: &str = " ws://127.0.0.1:* ws://localhost:*";
 
-/// Adds the security headers to a response. A content security policy or `Cache-Control` that the response already has
-/// stays.
+/// Adds the security headers to a response. Does not overwrite an existing content security policy or `Cache-Control`
+/// header.
 pub(super) async fn set_security_headers(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();

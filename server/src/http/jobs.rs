@@ -1,4 +1,4 @@
-//! The routes with which a consumer pulls the records of a group, and answers each by its receipt.
+//! The routes for consumers: pull records from a group, and answer each record by its receipt.
 
 mod of_queue;
 

@@ -1,5 +1,5 @@
-//! Answers with a JSON error when the request headers are too large. hyper sends its own 431 without a body and has no hook
-//! to change it, so this wrapper replaces it on the socket.
+//! Answers with a JSON error when the request headers are too large. hyper sends its own 431 without a body, and has no
+//! hook to change that answer. So this module wraps the socket and replaces the 431 as hyper writes it.
 
 use std::{
     io::{self, IoSlice},
@@ -17,7 +17,8 @@ use tokio::{
 use crate::request::ErrorKind;
 
 const STATUS_LINE: &str = "HTTP/1.1 431 Request Header Fields Too Large\r\n";
-/// The rest of the request is discarded for this long. Closing at once would reset the connection before the client reads.
+/// After the refusal, the rest of the request is read and discarded for this long. Closing at once would reset the
+/// connection before the client has read the refusal.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct ExplainLargeHead<S> {

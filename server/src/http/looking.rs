@@ -74,7 +74,8 @@ pub(super) fn redact_running_job(role: UserRole, job: RunningJob) -> RunningJob 
     shown
 }
 
-/// The errors of runs are not hidden, because they only contain the cluster's own text for a refusal.
+/// Redacts a schedule for the role `look`. The errors of its runs stay visible, because they contain no user data, only
+/// the cluster's own text for a refusal.
 pub(super) fn redact_schedule(role: UserRole, of: ScheduleDetails) -> ScheduleDetails {
     if role > UserRole::Look {
         return of;

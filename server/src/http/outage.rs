@@ -1,5 +1,5 @@
-//! Ends a page's read early during an outage of the cluster. Otherwise the client library would look for a majority for many
-//! seconds, and the page's polls would use up all connections of the browser.
+//! Fails a page's read early during an outage of the cluster. Otherwise the client library would look for a majority
+//! for many seconds, and the page's waiting polls would use up all of the browser's connections.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use wiber_api::{attention::outage_reason, node_state::ClusterSummary};
 
 use crate::request::{ApiError, GatewayState};
 
-/// The interval between two checks for an outage. A read ends after two consecutive checks find an outage, which leaves time
-/// for an election.
+/// The interval between two checks for an outage. A read fails only after two consecutive checks find an outage, so
+/// that an election has time to finish.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn fail_fast_on_outage<T>(

@@ -28,10 +28,10 @@ use crate::{
     request::{ApiError, GatewayState, QueryOf, TextRule, from_params},
 };
 
-/// How long a busy node may take to scan all topics. Then the next node is asked.
+/// Timeout for one node's scan of all topics. After the timeout, the gateway asks the next node.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long an overview is cached, per topic that it covers: one second for 20,000 topics. A scan of more topics takes
-/// longer and is repeated less often. So open dashboard pages take the same share of a node's time, whatever the number
+/// An overview is cached for this many microseconds per topic: one second for 20,000 topics. With more topics, a scan
+/// takes longer but is repeated less often. So open dashboard pages use the same share of a node's time for any number
 /// of topics.
 const CACHE_US_PER_TOPIC: u64 = 50;
 /// An overview that was built from listings is cached for its build time multiplied by this factor.
@@ -40,7 +40,8 @@ const LISTED_REUSE_FACTOR: u32 = 20;
 const MAX_LISTED_PAGES: usize = 20;
 /// Maximum length of `filter` and `after`, in bytes. Every name is shorter.
 const MAX_QUERY_BYTES: usize = 1_024;
-/// Maximum number of scans of all topics at once, and of reads of dead letters. Further requests wait.
+/// Maximum number of concurrent scans of all topics. The same limit applies to reads of dead letters. Further requests
+/// wait.
 const MAX_CONCURRENT_SCANS: usize = 2;
 
 #[derive(Clone)]

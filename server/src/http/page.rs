@@ -57,7 +57,7 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
         .fallback_service(site::service(no_file))
 }
 
-/// Answers with the document that plays recordings without a gateway. The manual's site has a copy.
+/// Serves the HTML page that plays recordings without a gateway. The manual's website hosts a copy of this page.
 async fn static_player(State(gateway): State<GatewayState>) -> Response {
     Owner::new_root(None).with(|| {
         provide_nonce();

@@ -21,7 +21,8 @@ use wiber_app::rest::{Answer, Answers};
 
 use crate::request::ApiError;
 
-/// How often answers are fetched for one page. An answer can lead to further requests.
+/// Maximum number of fetch rounds for one page. Several rounds can be needed, because rendering with one answer can
+/// request further answers.
 const MAX_ROUNDS: usize = 3;
 /// How long a page waits for all its answers. The browser requests the missing ones itself.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -70,7 +71,8 @@ async fn await_full_render(page: Response) -> Response {
     }
 }
 
-/// Returns `None` if the answer cannot be put into the page.
+/// Sends a GET for `path` to the gateway's own routes. Returns `None` if the answer cannot be embedded in the page, for
+/// example because it is too large or not UTF-8.
 async fn fetch(api: Router, path: String, user: &Extensions) -> Option<(String, Answer)> {
     let request = super::access::inner_request(user)?.uri(&path);
     let Ok(response) = api.oneshot(request.body(Body::empty()).ok()?).await;

@@ -50,7 +50,8 @@ fn without_prefix(uri: &Uri, prefix: &str) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// Gives the app the prefix, and gives its router the path that the browser shows.
+/// Puts the path prefix into the Leptos context. Also sets `RequestUrl` to the path with the prefix, so that the app's
+/// router sees the same path as the browser.
 pub(super) fn provide_prefix() {
     if let Some(parts) = use_context::<Parts>()
         && let Some(prefix) = parts.extensions.get::<Prefix>()

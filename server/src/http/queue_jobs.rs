@@ -98,12 +98,12 @@ async fn show(
     }
     let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
     let found = match Box::pin(job.get()).await {
-        // The job has ended, and was then deleted together with its queue. Answer with what the wait has returned.
+        // The job has ended, and was then deleted together with its queue. Answer with `ended`, the result of the wait.
         Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
         found => found,
     };
-    // If the limit of waiting clients kept this request from waiting, report that error. The exception is a job that
-    // has already ended, which needs no wait.
+    // If the request could not wait because too many clients are waiting, report that error. Ignore the error if the
+    // job has already ended, because no wait was needed.
     if !matches!(&found, Ok(Some(record)) if record.state.has_ended()) {
         place?;
     }

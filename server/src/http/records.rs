@@ -112,8 +112,8 @@ pub(super) struct Published {
 }
 
 impl Published {
-    /// `is_new_id` says that the gateway made the id. A duplicate then comes from a retry of the client library, and is
-    /// not reported.
+    /// `is_new_id` is true if the gateway generated the id. In that case, a duplicate can only come from a retry by the
+    /// client library, so it is not reported.
     pub(super) fn new(published: wiber_client::Published, is_new_id: bool) -> Self {
         Self {
             delayed: published.is_delayed(),
@@ -135,7 +135,7 @@ async fn publish(
     let options = query.options()?;
     let client = gateway.messages.running_client()?;
     let is_new_id = query.id.is_none();
-    // The id is created here, because an error answer may need it too.
+    // Generate the id here, because the error answer of a failed publish can include it.
     let id = query.id.unwrap_or_else(|| client.make_id());
     let mut publish = Publish::new(topic, body)
         .id(&id)

@@ -1,4 +1,5 @@
-//! The routes of schedules. A schedule has two addresses: `/api/schedules/{name}`, and its name within its queue.
+//! The routes for schedules. A schedule can be addressed in two ways: as `/api/schedules/{name}`, or by its name below
+//! the path of its queue.
 
 mod declaration;
 
@@ -18,7 +19,7 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
-/// The largest integer up to which every JSON parser represents all integers exactly.
+/// Maximum value of `RunNow::token`. Every JSON parser represents all integers up to this value exactly.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
 
 pub(super) fn routes() -> Routes<GatewayState> {

@@ -25,7 +25,8 @@ use crate::{
 
 const DEFAULT_LIMIT: u64 = 100;
 const MAX_LIMIT: u64 = 1_000;
-/// If no majority confirms the topic's end within this time, the search uses what one node has.
+/// Timeout for the strong read of the topic's end. After the timeout, the search falls back to a local read on one
+/// node.
 const STRONG_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -131,7 +132,8 @@ async fn search(
     }))
 }
 
-/// Reads a page without records. With `since`, its `next_offset` is the first offset at or after that time.
+/// Finds the topic's bounds by reading a page of zero records. If `since` is given, the page's `next_offset` is the
+/// first offset at or after that time.
 async fn read_topic_bounds(client: &Client, topic: &str, since: Option<i64>) -> Result<ReadPage, ReadError> {
     let read = |consistency| {
         client.read(
@@ -159,8 +161,8 @@ impl Source for ClusterSource<'_> {
         while from < self.end {
             let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);
             match self.client.read_page_detailed(&read).await {
-                // Fail if the answering node's copy of the topic ends before the end that the search began with. The
-                // records that the node lacks would otherwise look deleted.
+                // Fail if the answering node's copy of the topic ends before `self.end`, the topic's end at the start
+                // of the search. Otherwise the records that the node lacks would look deleted.
                 Ok(page) if page.high_watermark + 1 < self.end => {
                     let reason = "the topic was deleted during the search, or the node lags; try again";
                     return Err(ReadError::Unavailable(reason.to_owned()));

@@ -39,11 +39,13 @@ use crate::{
     request::ApiError,
 };
 
-/// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
+/// Maximum number of HTTPS connections that are accepted over the connection limit, only to be answered with 503.
+/// Further connections are closed without an answer.
 const MAX_TLS_REFUSALS: usize = 32;
 /// The first byte that a TLS client sends (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
-/// The encrypted output that may wait for a client, outside the budget: one TLS record.
+/// Maximum size of the encrypted output that is buffered for a client: one TLS record. This buffer does not count
+/// towards the memory budget.
 const TLS_BUFFER_BYTES: usize = 16 << 10;
 const HEAD_LIMITS: HeadLimits = HeadLimits {
     timeout: Duration::from_secs(10),
@@ -72,8 +74,8 @@ pub(crate) async fn serve(
     router: Router,
     closing: CancellationToken,
 ) {
-    // Give the acceptor no limit of its own. It would refuse a new connection at the limit, but the code below can
-    // still admit that connection by closing an idle one.
+    // Do not limit the number of connections in the acceptor. At its limit, the acceptor would refuse a new connection,
+    // whereas the code below can make room by closing an idle connection.
     let mut acceptor = Acceptor::new(
         listener,
         Semaphore::MAX_PERMITS,

@@ -31,7 +31,8 @@ fn folder() -> Option<PathBuf> {
     (!folder.is_empty()).then(|| folder.into())
 }
 
-/// Finds the files that the HTML document links to. Logs a warning if the page cannot be live.
+/// Finds the files that the HTML document links to. Logs a warning if the script or the wasm is missing, because the
+/// page then cannot update itself.
 pub(crate) fn page_files() -> PageFiles {
     let (paths, advice): (Vec<String>, _) = match folder() {
         // An unreadable folder counts as empty, which the warning below reports.

@@ -1,4 +1,4 @@
-//! The routes with which operators list the jobs of a group, run them now, and cancel them.
+//! The routes for operators to list a group's jobs, run them now, and cancel them.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;

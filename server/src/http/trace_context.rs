@@ -31,7 +31,8 @@ impl Describe for TraceContext {}
 impl TraceContext {
     pub(super) fn add_to(&self, message: Publish) -> Publish {
         message.traced(|name| {
-            // HTTP lets a sender split a list into several headers.
+            // Join the values of all headers of this name, because HTTP lets a sender split a list into several
+            // headers.
             let parts = self
                 .0
                 .as_ref()?

@@ -35,7 +35,8 @@ pub(super) fn discard_on_drop(request: Request<Incoming>) -> Request<Body> {
 
 struct DiscardOnDrop {
     body: Body,
-    /// Whether the client is sending the body. With `Expect: 100-continue`, it waits for the first read.
+    /// Whether the client is sending the body. With `Expect: 100-continue`, the client starts sending only when the
+    /// gateway first reads the body.
     is_sending: bool,
 }
 
@@ -68,7 +69,8 @@ impl Drop for DiscardOnDrop {
             && let Ok(runtime) = Handle::try_current()
         {
             let mut body = std::mem::take(&mut self.body);
-            // A connection has at most one such task, because its next request follows after this body.
+            // At most one discard task runs per connection, because the connection's next request can only start after
+            // this body.
             runtime.spawn(timeout(DISCARD_TIMEOUT, async move {
                 while let Ok(Some(Ok(_))) = timeout(IDLE_TIMEOUT, body.frame()).await {}
             }));

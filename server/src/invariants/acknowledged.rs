@@ -21,7 +21,7 @@ const MAX_OPEN_CLAIMS: usize = 64;
 #[derive(Default)]
 pub(super) struct CommitClaims {
     open: VecDeque<CommitClaim>,
-    /// The highest claim. Every leader of a later term must have its entry.
+    /// The highest claim so far. Every leader of a later term must have the claimed entry in its log.
     highest: Option<CommitClaim>,
 }
 
@@ -93,8 +93,8 @@ impl CommitClaims {
 }
 
 impl CommitClaim {
-    /// Returns a claim if the node has committed an entry of its own term since `before`. The claim refers to the voters
-    /// that the node lists.
+    /// Returns a claim if the node, as leader, has committed an entry of its own term since the report `before`. The
+    /// claim needs a majority of the voters in `status.members`.
     fn from_reports(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;
         let index = audit.commit_index;

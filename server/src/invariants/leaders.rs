@@ -8,7 +8,7 @@ use super::{Outcome, violation};
 /// Beyond this number of terms, the leader of the oldest one is forgotten.
 const TERMS_KEPT: usize = 1_024;
 
-/// The first node that reported to lead each term.
+/// For each term, the first node that reported being its leader.
 #[derive(Default)]
 pub(super) struct Leaders(BTreeMap<u64, String>);
 

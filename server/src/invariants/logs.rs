@@ -1,5 +1,5 @@
-//! Checks that the logs are equal where they overlap. Only committed entries are compared, because a new leader may replace
-//! the others.
+//! Checks that the nodes' logs are equal where they overlap. Only committed entries are compared, because a new leader
+//! is allowed to replace uncommitted entries.
 
 use std::collections::BTreeMap;
 

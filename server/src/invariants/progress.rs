@@ -23,9 +23,9 @@ pub(super) fn check_commit_index(before: &NodeStatus, now: &NodeStatus) -> Outco
     Err(violation(facts, &[&now.id], Some(before.commit_index)))
 }
 
-/// Checks that offsets have no gaps. Each stored record takes one offset. So the topics' newest offsets, added up,
-/// cannot rise by more than the number of new records. A smaller rise is no violation and does not count as a passed
-/// check: the other records may be in topics that are deleted or not listed.
+/// Checks that offsets have no gaps. Each stored record uses one offset. So the sum of all topics' newest offsets
+/// cannot rise by more than the number of new records. A smaller rise is not a violation, because the remaining records
+/// could be in deleted or unlisted topics. But it does not count as a passed check either.
 pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));
@@ -55,7 +55,7 @@ pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Ou
     Err(violation(facts, &[&now.id], Some(now.applied_index)))
 }
 
-/// Two nodes that have applied the same entries must have given the same offsets.
+/// Checks that two nodes that have applied the same entries have also assigned the same offsets.
 pub(super) fn check_same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), Violation> {
     if (one.cluster_id, one.applied_index) != (other.cluster_id, other.applied_index) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Tests that each invariant check fails on contradictory reports, and on no reports that a correct cluster can
-//! produce.
+//! Tests that each invariant check fails on contradictory reports, and never fails on reports that a correct cluster
+//! can produce.
 
 use wiber_api::invariants::Invariant::{CommitNeverBack, EqualLogs, GaplessOffsets, OnMajority, OneLeader};
 use wiber_protocol::{
@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::*;
 
-/// The report of a node with `index` committed entries of one record each. n1 leads term 1.
+/// Returns a report of `node` with `index` committed entries. Each entry holds one record. n1 is the leader in term 1.
 fn status_at(node: u64, index: u64) -> NodeStatus {
     let member = |id| MemberStatus {
         id: format!("n{id}"),

@@ -72,7 +72,8 @@ fn report_dropped_lines(LineCount { lines, audit_lines }: LineCount) {
     }
 }
 
-/// Runs a function that prints. If the output is stuck, the function finishes in the background.
+/// Runs `print` on the blocking pool, and waits at most `OUTPUT_TIMEOUT` for it. If the output is stuck, `print`
+/// finishes in the background.
 pub(crate) async fn print(print: impl FnOnce() + Send + 'static) {
     drop(tokio::time::timeout(OUTPUT_TIMEOUT, tokio::task::spawn_blocking(print)).await);
 }

@@ -1,4 +1,4 @@
-//! Tests the start of a followed conversation, and the forms of its messages.
+//! Tests where a followed conversation starts, and the formats of its messages.
 
 use wiber_client::RecordLine;
 

@@ -12,7 +12,7 @@ fn sender(request: &PublishRequest) -> Option<&str> {
         .filter(|sender| !sender.is_empty())
 }
 
-/// Returns the publish for a request with `exact`. `text` is its [`stored_text`].
+/// Builds the `Publish` for a request that sets `exact`. `text` is the request's [`stored_text`].
 pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -> Publish {
     // A browser submits each line break of a form as CR LF.
     let publish = Publish::new(convo, text.replace("\r\n", "\n"));
@@ -22,7 +22,8 @@ pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -
     }
 }
 
-/// Returns the size of a message that is not UTF-8, or that has control characters other than white space and escape.
+/// Returns the size of a binary message, or `None` for a text message. A message counts as binary if it is not UTF-8,
+/// or if it contains control characters other than white space and escape.
 fn binary_bytes(record: &RecordLine) -> Option<u64> {
     if let Some(base64) = &record.data {
         return Some(base64.trim_end_matches('=').len() as u64 * 3 / 4);

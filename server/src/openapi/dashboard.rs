@@ -11,7 +11,8 @@ use wiber_app::{App, api};
 use super::{Describe, Operation, Routes, Section, schemas};
 use crate::request::GatewayState;
 
-/// Describes the arguments of a server function. Does not compile unless it lists exactly these.
+/// Describes the arguments of a server function. Compilation fails unless the macro call lists exactly the function's
+/// arguments.
 macro_rules! arguments {
     ($name:ident { $($argument:ident: $text:literal),+ $(,)? }) => {
         |operation| {

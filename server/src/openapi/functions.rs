@@ -1,5 +1,5 @@
-//! Derives the server functions from the REST routes. A function takes the route's path variables, parameters and body as one
-//! JSON object. The route's handler answers it, so the two cannot differ.
+//! Derives the server functions from the REST routes. A server function accepts the route's path variables, parameters
+//! and body as one JSON object. It calls the route's own handler, so the function and the route always behave the same.
 
 use axum::http::Method;
 use schemars::SchemaGenerator;
@@ -16,7 +16,8 @@ pub(crate) struct Function {
 }
 
 impl<S> Routes<S> {
-    /// Describes the functions of these routes. The caller must serve them.
+    /// Adds descriptions for the server functions that are derived from these routes, and returns the functions. The
+    /// caller must register their handlers.
     pub(crate) fn derive_functions(&mut self) -> Vec<Function> {
         let mut generator = SchemaGenerator::default();
         let mut functions = Vec::new();

@@ -218,7 +218,7 @@ impl Describe for HeaderMap {}
 impl Describe for axum::http::request::Parts {}
 impl Describe for Response {}
 
-/// A method on a path, and the facts about it that the handler's types do not tell.
+/// An HTTP method and a path, plus the documentation that cannot be derived from the handler's types.
 #[derive(Clone)]
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -234,7 +234,7 @@ pub(crate) struct Route {
     /// The module that contains the route's function in generated clients.
     pub(super) tag: &'static str,
     pub(super) section: Section,
-    /// For a route under "Other ways", the request that most programs use instead.
+    /// For a route in the section "Other ways": the request that most programs use instead of this route.
     pub(super) usual: Option<&'static str>,
     pub(super) summary: &'static str,
     pub(super) details: &'static str,

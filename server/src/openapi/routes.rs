@@ -1,4 +1,4 @@
-//! A router that takes a handler only together with the role that it needs, and keeps the description of each route.
+//! A router that requires a role for every handler, and stores the description of each route.
 
 use axum::{
     Router,
@@ -12,8 +12,8 @@ use super::{Describe, Operation, Section, operation::Route};
 
 /// Routes with their descriptions. `S` is the state that the handlers need.
 ///
-/// `for_look`, `for_publish` and `for_operate` add a request such as `GET /api/topics` for that role and the higher ones.
-/// The calls that follow describe it.
+/// `for_look`, `for_publish` and `for_operate` add a route such as `GET /api/topics`, and allow it for that role and
+/// all higher roles. Later calls in the chain, such as `summary`, describe the most recently added route.
 pub(crate) struct Routes<S> {
     pub(super) router: Router<S>,
     pub(super) described: Vec<Route>,
@@ -85,7 +85,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
             .expect("a description follows its route")
     }
 
-    /// Names the route. A route about messages, topics, queues, groups or the cluster gets a server function of the same name.
+    /// Sets the route's operation id and summary. A route about messages, topics, queues, groups or the cluster also
+    /// gets a server function named `id`.
     pub(crate) fn summary(mut self, id: &str, summary: &'static str) -> Self {
         use Section::{Cluster, Groups, Messages, Queues, Topics};
         let has_function = matches!(self.section, Messages | Topics | Queues | Groups | Cluster);
@@ -93,7 +94,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self.function(has_function.then_some(id))
     }
 
-    /// Gives the route's server function another name, or removes it.
+    /// Renames the route's server function. With `None`, the route gets no server function.
     pub(crate) fn function(mut self, name: Option<&str>) -> Self {
         self.last().function = name.map(str::to_owned);
         self
@@ -105,7 +106,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Lists this route under "Other ways", and refers its readers to the request `usual`.
+    /// Lists this route in the section "Other ways". The reference points readers to the request `usual` instead.
     pub(crate) fn other_way_of(mut self, usual: &'static str) -> Self {
         self.last().usual = Some(usual);
         self.listed_under(Section::Other)
@@ -116,7 +117,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Names the error statuses of the handler itself. The statuses of extractors and middlewares are added automatically.
+    /// Sets the error statuses that the handler itself can return. The statuses of extractors and middlewares are added
+    /// automatically.
     pub(crate) fn errors(mut self, errors: &'static [u16]) -> Self {
         self.last().errors = errors;
         self

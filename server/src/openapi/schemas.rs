@@ -1,4 +1,4 @@
-//! The schemas that no Rust type describes: names, path variables and errors.
+//! The schemas that are not derived from a Rust type: names, path variables and errors.
 
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use wiber_protocol::{
     record::{MAX_ID_BYTES, MAX_TOPIC_BYTES},
 };
 
-/// The place of named schemas in the document.
+/// The prefix of a `$ref` to a named schema in the OpenAPI document.
 pub(super) const SCHEMAS_PATH: &str = "#/components/schemas/";
 
 /// The schema of a name of at most `MAX_BYTES`, without white space and control characters.
@@ -16,7 +16,8 @@ pub(crate) struct NameSchema<const MAX_BYTES: usize>;
 pub(crate) type TopicName = NameSchema<MAX_TOPIC_BYTES>;
 pub(crate) type GroupName = NameSchema<MAX_GROUP_BYTES>;
 pub(crate) type MessageId = NameSchema<MAX_ID_BYTES>;
-/// In the list of all schedules, a name can be `<queue>/<name>`.
+/// The schema of a schedule's name. It leaves room for a queue's name, because the list of all schedules can contain
+/// names of the form `<queue>/<name>`.
 pub(crate) type ScheduleName = NameSchema<{ MAX_TOPIC_BYTES + 1 + wiber_protocol::schedule::MAX_NAME_BYTES }>;
 
 impl<const MAX_BYTES: usize> JsonSchema for NameSchema<MAX_BYTES> {
@@ -36,7 +37,8 @@ impl<const MAX_BYTES: usize> JsonSchema for NameSchema<MAX_BYTES> {
     }
 }
 
-/// Returns the parameter object for a variable of a path. Except for `id`, a name means the same in all paths.
+/// Returns the OpenAPI parameter object for the path variable `name`. Only the meaning of `id` depends on `path`; every
+/// other variable means the same in all paths.
 pub(super) fn path_variable(path: &str, name: &str, generator: &mut SchemaGenerator) -> Value {
     let topic = TopicName::json_schema(generator);
     let (schema, example, description) = match name {
@@ -109,7 +111,7 @@ pub(super) fn error() -> Value {
     })
 }
 
-/// Returns the schema of an error of any other path.
+/// Returns the schema of an error for paths outside `/api/`.
 pub(super) fn plain_error() -> Value {
     json!({
         "type": "object",

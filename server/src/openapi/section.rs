@@ -1,7 +1,7 @@
 //! The sections of the reference, and the tags of the OpenAPI document.
 //!
-//! Generators of clients make a module of each tag, so a released operation must keep its tag. Sections are only for
-//! readers, and can change.
+//! Client generators create one module per tag, so a released operation must keep its tag. Sections only organize the
+//! reference page, and can change.
 
 use serde_json::{Value, json};
 
@@ -64,7 +64,8 @@ impl Section {
         }
     }
 
-    /// Describes the section's tag, if it has its own. Viewers show `x-displayName` in place of the name.
+    /// Returns the OpenAPI tag object of this section, or `None` if the section has no tag of its own. Viewers show
+    /// `x-displayName` instead of the tag's name.
     pub(super) fn tag_object(self) -> Option<Value> {
         let title = match self {
             Self::Queues | Self::Other => return None,

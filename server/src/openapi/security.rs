@@ -9,7 +9,7 @@ use crate::request::GatewayState;
 
 /// The facts about access control that the description needs.
 pub(crate) struct Security<'a> {
-    /// The path under which clients reach the gateway, or empty.
+    /// The path prefix of the gateway's public URL. Empty if there is none.
     pub(crate) prefix: &'a str,
     pub(crate) cookie_name: String,
     /// Whether requests from the gateway's own machine need no token.

@@ -1,8 +1,9 @@
-//! Tracks who is in which channel, on all gateways. No I/O and no clock.
+//! Tracks which sockets are in which channel, on all gateways. Does no I/O and reads no clock.
 //!
-//! A *seat* is one socket in one channel. Each gateway owns the seats of its sockets, and sends their changes in numbered
-//! frames. A frame arrives once through each node, and the duplicates are recognised by its number. A gateway that misses a
-//! number asks the sender for a *listing* of all its seats. The seats of a silent gateway expire.
+//! A *seat* is one socket in one channel. Each gateway owns the seats of its sockets, and sends their changes in
+//! numbered frames. A frame arrives once through each node, and the receiver drops the duplicates by frame number. A
+//! gateway that misses a frame asks the sender for a *listing*: a full list of the sender's seats. The seats of a
+//! silent gateway expire.
 
 #[cfg(test)]
 mod tests;
@@ -21,13 +22,13 @@ use wiber_protocol::people::MAX_RELAYED_BYTES;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Another gateway's presence entries (seats) expire when it has been silent for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
-/// No further change is added to a frame of this size. The other half of `MAX_RELAYED_BYTES` leaves room for the frame's
-/// last change and its header.
+/// Once a frame reaches this size, no further change is added to it. The size is half of `MAX_RELAYED_BYTES`, which
+/// leaves room for the frame's last change and its header.
 const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
-/// Maximum number of gateways that one frame asks for a full list of their presence entries. Further gateways are asked
-/// later.
+/// Maximum number of gateways that one frame asks for a listing of their seats. Further gateways are asked later.
 const MAX_LISTING_REQUESTS: usize = 64;
-/// Maximum size of the unsent changes. Beyond it they are dropped, and the other gateways ask for a listing.
+/// Maximum size of the unsent changes. Beyond this size, all of them are dropped. The other gateways notice the loss
+/// and ask for a listing.
 const MAX_UNSENT_BYTES: usize = 8 << 20;
 /// Typing events are dropped while this many bytes of changes or notices wait, because they would arrive too late.
 const TYPING_DROP_THRESHOLD_BYTES: usize = 1 << 20;
@@ -82,7 +83,7 @@ pub(super) enum NoticeKind {
 pub(super) struct Frame {
     gateway: u64,
     number: u64,
-    /// The gateways whose listing the sender needs.
+    /// The gateways that the sender asks for a listing of their seats.
     wants: Vec<u64>,
     changes: Vec<Change>,
 }
@@ -122,8 +123,8 @@ struct Peer {
     knowledge: Completeness,
     /// The number of listings that have begun.
     listings: u64,
-    /// The gateway's seats by their numbers. Each has the value of `listings` at its last `Join`. When a listing ends,
-    /// the seats with an older value were not listed, and are removed.
+    /// The gateway's seats, by seat number. Each seat is stored with the value that `listings` had at the seat's last
+    /// `Join`. When a listing ends, a seat with an older value was missing from that listing, and is removed.
     seats: BTreeMap<u64, (Seat, u64)>,
     bytes: usize,
 }
@@ -211,14 +212,14 @@ impl Peer {
 
 #[derive(Default)]
 pub(super) struct Presence {
-    /// A random number, which is new at each start.
+    /// This gateway's id: a random number that is generated at each start.
     gateway: u64,
     channels: Channels,
     peers: BTreeMap<u64, Peer>,
     own: BTreeMap<u64, Seat>,
     last_seat: u64,
     last_frame: u64,
-    /// When the next frame is due without a change. `None` means now.
+    /// When the next heartbeat (a frame without changes) is due. `None` means now.
     next_beat: Option<Instant>,
     /// Changes, as JSON.
     unsent: VecDeque<String>,
@@ -274,8 +275,8 @@ impl Presence {
         std::mem::take(&mut self.channels.notices)
     }
 
-    /// Queues a change. If the gateway is alone or overloaded, drops the change and skips a frame number, so that other
-    /// gateways notice the loss.
+    /// Queues a change. If there are no other gateways, or too many bytes are unsent, drops this change and all queued
+    /// changes instead. It then skips a frame number, so that other gateways notice the loss.
     fn send(&mut self, change: impl FnOnce() -> Change) {
         if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
             (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);

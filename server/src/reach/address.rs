@@ -7,8 +7,8 @@ use std::{
 
 use url::Url;
 
-/// The first segments of the gateway's own paths. None may be used as the path prefix, because the gateway could then
-/// not tell whether a proxy has removed the prefix.
+/// The first segments of the gateway's own paths. These are forbidden as the path prefix. With the prefix `/api`, for
+/// example, the gateway could not tell whether a proxy has already removed the prefix.
 const OWN_PATHS: [&str; 12] = [
     "/api",
     "/cluster",
@@ -54,7 +54,7 @@ impl FromStr for Bind {
     }
 }
 
-/// The URL under which users reach the gateway, normalized as browsers do it.
+/// The gateway's public URL, normalized in the same way as browsers normalize URLs.
 #[derive(Clone, Debug)]
 pub(crate) struct PublicUrl(Url);
 

@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use tokio_rustls::TlsAcceptor;
 use wiber_net::tls::{Expiry, server_config};
 
-/// Clones share the certificate and its expiry.
+/// The TLS acceptor for the gateway's certificate, and the certificate's expiry. Clones share both.
 #[derive(Clone)]
 pub(crate) struct Https(Arc<RwLock<(TlsAcceptor, Vec<Expiry>)>>);
 

@@ -1,5 +1,5 @@
-//! The tokens that a running gateway accepts. They are reloaded when the token files change. So replacing a token needs no
-//! restart of the gateway, which would stop the nodes.
+//! The tokens that a running gateway accepts. They are reloaded when the token files change, so a token can be replaced
+//! without restarting the gateway. A restart would stop the nodes.
 
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use super::{
 /// The interval at which the token files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The permission that a valid token gives.
+/// The rights of a valid token: its role, and a signal for its revocation.
 #[derive(Clone)]
 pub(crate) struct Grant {
     pub(crate) role: UserRole,
@@ -50,7 +50,7 @@ impl Keyring {
         }
     }
 
-    /// Reads the token files, and creates the missing ones. Returns the new tokens.
+    /// Reads the token files, and creates any missing file. Returns only the newly created tokens.
     pub(crate) fn load_or_create(&self) -> Result<Vec<(UserRole, String)>, TokenError> {
         let mut created = Vec::new();
         for role in UserRole::ALL {
@@ -64,7 +64,8 @@ impl Keyring {
         Ok(created)
     }
 
-    /// Returns what `token` permits. The time of a comparison does not depend on how many characters are right.
+    /// Returns the `Grant` for `token`, or `None` if the token is invalid. Compares in constant time, so the duration
+    /// does not reveal how many characters are right.
     pub(crate) fn grant(&self, token: &str) -> Option<Grant> {
         let keys = self.keys.read();
         let key = keys
@@ -73,7 +74,7 @@ impl Keyring {
         Some(key.grant.clone())
     }
 
-    /// Signs a text with the token of a role. Also returns what that token permits.
+    /// Signs `text` with the token of `role`. Returns the signature and that token's `Grant`.
     pub(crate) fn sign(&self, role: UserRole, text: &str) -> Option<(blake3::Hash, Grant)> {
         let keys = self.keys.read();
         let Key { token, grant } = keys.get(&role)?;
@@ -86,7 +87,7 @@ impl Keyring {
         ))
     }
 
-    /// Returns what the cookie of a session permits.
+    /// Returns the `Grant` for a session cookie, or `None` if no open session matches the cookie.
     pub(crate) fn session(&self, cookie: &str) -> Option<Grant> {
         self.keys.read().iter().find_map(|(&role, key)| {
             let revoked = self
@@ -115,7 +116,7 @@ impl Keyring {
         Some(self.sessions.begin(self.grant(token)?.role, token))
     }
 
-    /// Applies changes of the token files. Never returns.
+    /// Reloads the token files every `RELOAD_INTERVAL`. Never returns.
     pub(crate) async fn follow_files(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
@@ -131,8 +132,8 @@ impl Keyring {
         self.sessions.end_expired_sessions();
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
-            // Keep the old token after an I/O error, which may be temporary. The exception is a denied permission: the
-            // file was then probably replaced, so the old token is revoked.
+            // Keep the old token after an I/O error, because the error could be temporary. The exception is "permission
+            // denied". That error probably means that the file was replaced, so revoke the old token.
             if let Err(TokenError::Io { source, .. }) = &read
                 && source.kind() != ErrorKind::PermissionDenied
             {

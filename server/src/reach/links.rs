@@ -28,7 +28,8 @@ pub(crate) struct TokenCommand {
 }
 
 impl TokenCommand {
-    /// Runs the command and returns its output. Returns `None` if no command was given.
+    /// Runs `--show-tokens` or `--replace-token`, and returns the text to print. Returns `None` if neither option was
+    /// given.
     pub(crate) fn run(
         &self,
         data_root: &Path,
@@ -42,8 +43,8 @@ impl TokenCommand {
                 .replace_token
                 .as_ref()
                 .is_some_and(|name| name == "all" || name == role.name());
-            // Replace only a token file that exists, so that reading a missing file fails below. With a wrong
-            // `--data-root`, creating the file would look like a success, while the real token stayed valid.
+            // Replace the token file only if it exists. A missing file then fails the read below. Otherwise a wrong
+            // `--data-root` would create a new file and report success, while the real token stayed valid.
             if replaces && file.exists() {
                 file.write_new()?;
             }
@@ -56,8 +57,8 @@ impl TokenCommand {
 }
 
 impl ReachOptions {
-    /// Returns a line with role and link for each token, or `None` if there is no token. The gateway listens on
-    /// `address`.
+    /// Returns one line per token, with its role and its login link. Returns `None` if `tokens` is empty. `address` is
+    /// the gateway's listening address.
     pub(crate) fn login_links(&self, address: SocketAddr, tokens: &[(UserRole, String)]) -> Option<String> {
         if tokens.is_empty() {
             return None;
@@ -84,8 +85,9 @@ fn host_name() -> Option<String> {
     Some(name.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Prints the links of new tokens to standard error. If a program collects this stream as a log, says only how to get
-/// the links. This is assumed for systemd's journal and if `logs_json` is true.
+/// Prints the login links of new tokens to standard error. If standard error is collected as a log, prints only how to
+/// get the links, so that no token ends up in the log. Standard error counts as collected if it goes to systemd's
+/// journal, or if `logs_json` is true.
 pub(crate) fn announce_tokens(links: &str, logs_json: bool) {
     if logs_json || stderr_is_journal() {
         tracing::info!(
@@ -100,8 +102,8 @@ pub(crate) fn announce_tokens(links: &str, logs_json: bool) {
     }
 }
 
-/// Returns whether standard error goes to systemd's journal, by comparing it with the stream in `JOURNAL_STREAM`. That
-/// the variable is set proves nothing, because the terminals of a desktop inherit it.
+/// Returns whether standard error goes to systemd's journal, by comparing it with the stream named in `JOURNAL_STREAM`.
+/// Checking only that the variable is set would be wrong, because terminals on a desktop inherit it.
 fn stderr_is_journal() -> bool {
     let stream = io::stderr()
         .as_fd()

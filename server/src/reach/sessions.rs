@@ -1,7 +1,8 @@
-//! The login sessions of browsers. A cookie holds a random value, which a logout invalidates.
+//! The login sessions of browsers. A session cookie holds a random value, and a logout invalidates that value.
 //!
-//! Each session is an empty file `<role>.<end>.<hash>`, so that it outlives a restart and an operator can end it. The
-//! hash covers the cookie and the role's token, so a new token ends the role's sessions.
+//! Each session is stored as an empty file `<role>.<end>.<hash>`. So a session survives a restart, and an operator can
+//! end it by deleting the file. The hash covers the cookie and the role's token, so replacing the token ends all
+//! sessions of that role.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use wiber_api::role::UserRole;
 
 /// How long a browser stays logged in.
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(30 * 24);
-/// At this number of sessions of one role, a login ends the oldest.
+/// Maximum number of sessions per role. At this limit, a new login ends the role's oldest session.
 const MAX_SESSIONS: usize = 1_000;
 
 /// The store of login sessions. All methods except [`Self::find`] block the thread.
@@ -36,7 +37,7 @@ fn now_s() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
-/// Returns the name of the session with this cookie.
+/// Returns the file name of the session for `cookie`: `<role>.<end>.<hash>`.
 pub(super) fn session_name(cookie: &str, role: UserRole, token: &str) -> String {
     let end_s = cookie.split('.').next().unwrap_or_default();
     format!(
@@ -80,7 +81,7 @@ impl Sessions {
         }
     }
 
-    /// Returns the cookie of a new session.
+    /// Starts a new session for `role`, and returns its cookie.
     pub(super) fn begin(&self, role: UserRole, token: &str) -> String {
         let same: Vec<_> = self
             .open
@@ -112,7 +113,8 @@ impl Sessions {
         cookie
     }
 
-    /// Returns a token that is cancelled when the session ends or `revoked` is cancelled.
+    /// Looks up the session `name`. Returns a `CancellationToken` that is cancelled when the session ends or `revoked`
+    /// is cancelled.
     pub(super) fn find(&self, name: &str, revoked: &CancellationToken) -> Option<CancellationToken> {
         let ended = self
             .open
@@ -142,7 +144,7 @@ impl Sessions {
         }
     }
 
-    /// Ends the sessions whose time is over, or whose file is deleted.
+    /// Ends each session that has expired or whose file was deleted.
     pub(super) fn end_expired_sessions(&self) {
         let open: Vec<_> = self
             .open

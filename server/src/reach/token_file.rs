@@ -54,7 +54,8 @@ impl<'a> TokenFile<'a> {
         self.path.exists()
     }
 
-    /// Stores a new token of 128 random bits. A reader sees either the old token or the new one.
+    /// Stores a new token of 128 random bits. The file is replaced atomically, so a reader sees either the old token or
+    /// the new token.
     pub(super) fn write_new(&self) -> Result<(), TokenError> {
         let write = || {
             fs::create_dir_all(self.data_root)?;

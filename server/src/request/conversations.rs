@@ -38,7 +38,7 @@ impl From<ConversationsQuery> for ConversationQuery {
     }
 }
 
-/// Removes the last messages for the role `look`, which sees no contents.
+/// Removes each conversation's last message if `role` is `look`, because that role must not see message contents.
 pub(crate) fn redact_for_role(role: UserRole, mut page: ConversationPage) -> ConversationPage {
     for conversation in &mut page.conversations {
         conversation.last.take_if(|_| role == UserRole::Look);

@@ -167,7 +167,8 @@ pub(crate) fn topic_error(error: TopicError, id: &str) -> ApiError {
     ApiError::new(status, detail).code(code)
 }
 
-/// Returns the error answer for a limit of the cluster. The status is not 429, because waiting alone may not help.
+/// Returns the 507 error answer for a request that hits a limit of the cluster. The status is not 429, because waiting
+/// and retrying might not help.
 fn at_limit(code: &'static str, max: u64, detail: String) -> ApiError {
     ApiError::new(StatusCode::INSUFFICIENT_STORAGE, detail)
         .code(code)
@@ -207,7 +208,7 @@ impl From<PublishFailure> for ApiError {
     }
 }
 
-/// Returns the error answer for a change that the cluster may or may not have made.
+/// Returns the 504 error answer for a change whose outcome is unknown.
 fn outcome_unknown_error(detail: String) -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, detail).with("unknown", true)
 }

@@ -78,6 +78,6 @@ impl ErrorKind {
     }
 }
 
-/// The extension of a response whose error has a more specific `code` than its status.
+/// A response extension that carries a specific error `code`. It overrides the default code of the response's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ErrorCode(pub(crate) &'static str);

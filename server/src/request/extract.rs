@@ -32,8 +32,8 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathOf<
     }
 }
 
-/// Refuses a query or a form that is not valid UTF-8. The parser would replace the invalid bytes, so different ids or keys
-/// could become equal.
+/// Refuses a query or a form that is not valid UTF-8 after percent-decoding. The parser would silently replace the
+/// invalid bytes, so two different ids or keys could become equal.
 pub(crate) fn require_utf8(form: &[u8]) -> Result<(), ApiError> {
     let decoded = percent_encoding::percent_decode(form).decode_utf8();
     decoded

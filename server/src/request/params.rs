@@ -23,7 +23,8 @@ use super::error::{self, ApiError};
 /// Maximum length of an invalid value in an error message, in characters. The rest is cut off.
 const MAX_SHOWN_CHARS: usize = 60;
 
-/// A description of the accepted texts for error messages, and the function that checks a text.
+/// A rule for a text parameter: a description of the valid values for error messages, and a function that checks a
+/// value.
 pub(crate) type TextRule = (&'static str, fn(&str) -> bool);
 
 /// A type that can be read from the named parameters of a request.
@@ -38,9 +39,9 @@ pub(crate) trait FromParams: Sized {
     fn from_params(params: &Params) -> Result<Self, ApiError>;
 }
 
-/// Implements [`FromParams`] for a struct whose fields are its parameters.
+/// Implements [`FromParams`] for a struct that has one field per parameter.
 ///
-/// Each field names the method of [`Params`] that reads it. Method calls on the value may follow, as in `limit:
+/// For each field, write the method of [`Params`] that reads it. Further method calls can follow, as in `limit:
 /// number().unwrap_or(50)`. The optional parts are:
 ///
 /// - `[null <value>]` after a field: the value to use for JSON's `null`.
@@ -88,7 +89,7 @@ impl FromParams for NoParams {
 #[derive(Debug)]
 pub(crate) struct Params {
     values: Vec<(String, Value)>,
-    /// The word for a parameter in error messages: `parameter` in a query, `key` in a JSON object.
+    /// How error messages refer to a parameter: as `parameter` in a query, and as `key` in a JSON object.
     noun: &'static str,
 }
 
@@ -111,7 +112,7 @@ impl Params {
         Self::from_json(json, T::NAMES)?.read()
     }
 
-    /// Parses a JSON object, which may have a byte order mark. An error lists the expected `names`.
+    /// Parses a JSON object, and skips a leading byte order mark. The error message lists the expected `names`.
     pub(crate) fn from_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let read = serde_json::from_slice(json).map(|Pairs(values)| values);
@@ -132,7 +133,8 @@ impl Params {
         Ok(Self { values, noun: "key" })
     }
 
-    /// Reads a `T` from each object in the required array `name`. An error has the `index` of its object.
+    /// Reads a `T` from each object in the required array `name`. If an object is invalid, the error includes that
+    /// object's `index`.
     pub(crate) fn objects<T: FromParams>(&self, name: &str) -> Result<Vec<T>, ApiError> {
         let accepted = "an array of objects";
         let objects: Option<Vec<_>> = self.parsed(name, accepted, |value| {
@@ -153,7 +155,7 @@ impl Params {
             .collect()
     }
 
-    /// Like [`Self::objects`], for an array that may be missing.
+    /// Like [`Self::objects`], but returns `None` if the array is missing.
     pub(crate) fn optional_objects<T: FromParams>(&self, name: &str) -> Result<Option<Vec<T>>, ApiError> {
         self.get(name).map(|_| self.objects(name)).transpose()
     }
@@ -206,8 +208,8 @@ impl Params {
         found.map(|(_, value)| value).filter(|value| !value.is_null())
     }
 
-    /// Returns the value of a parameter, converted by `read`. If `read` returns `None`, the error says which values are
-    /// `accepted`.
+    /// Returns the value of a parameter, converted by `read`. If `read` returns `None`, fails with an error that quotes
+    /// `accepted`, the description of the valid values.
     pub(crate) fn parsed<T>(
         &self,
         name: &str,
@@ -243,7 +245,7 @@ impl Params {
         value.ok_or_else(|| ApiError::invalid(format!("`{name}` is missing.")))
     }
 
-    /// Returns a parameter that must be a string that `fits`.
+    /// Returns a string parameter. Fails if `fits` returns false for it.
     pub(crate) fn text_that(
         &self,
         name: &str,
@@ -272,7 +274,8 @@ impl Params {
         Self::required(name, "a string", self.text(name)?)
     }
 
-    /// Returns a parameter that must be a string and pass `check`, such as the line protocol's check for topic names.
+    /// Returns a string parameter, validated by `check`. An example of `check` is the line protocol's check for topic
+    /// names.
     pub(crate) fn checked(
         &self,
         name: &str,
@@ -306,7 +309,8 @@ impl Params {
         })
     }
 
-    /// Programs compute durations as floats, so a parameter in milliseconds may have a fraction. It is rounded up.
+    /// Converts `value` to a whole number. A parameter whose name ends in `_ms` also accepts a fraction, which is
+    /// rounded up, because programs compute durations as floats.
     fn number_of(&self, name: &str, value: &Value) -> Option<u64> {
         match (value, name.ends_with("_ms")) {
             (Value::String(text), true) if self.noun == "parameter" => rounded_up(text),
@@ -325,8 +329,7 @@ impl Params {
         Ok(flag.unwrap_or(false))
     }
 
-    /// Returns a parameter that must be one of a few words. `words` contains the accepted words and the value for each
-    /// of them.
+    /// Returns a parameter that must be one of a few words. `words` maps each accepted word to the value to return.
     pub(crate) fn one_of<T: Copy>(&self, name: &str, words: &[(&str, T)]) -> Result<Option<T>, ApiError> {
         let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
         self.parsed(name, &join_names(&names, "or"), |value| {
@@ -349,7 +352,7 @@ impl Params {
         self.one_of(name, &DeferScope::ALL)
     }
 
-    /// Like [`Self::number`], but a number beyond 32 bits counts as `u32::MAX`, which later checks reject.
+    /// Like [`Self::number`], but caps the number at `u32::MAX`. Later checks reject that value.
     pub(crate) fn count(&self, name: &str) -> Result<Option<u32>, ApiError> {
         Ok(self
             .number(name)?

@@ -1,5 +1,5 @@
-//! The settings of groups and topics in the body of a request. Their keys, ranges and descriptions follow from the tables in
-//! [`wiber_protocol::settings`].
+//! Reads the settings of groups and topics from the body of a request. Their keys, ranges and descriptions come from
+//! the tables in [`wiber_protocol::settings`].
 
 use schemars::schema::Schema;
 use wiber_protocol::settings::{Field, Kind, Value, Values};
@@ -23,7 +23,7 @@ pub(crate) const fn body_keys<const N: usize>(own: &[&'static str], fields: &[Fi
     names
 }
 
-/// Reads the settings that a body names. `null` stands for the value in `defaults`.
+/// Reads the settings that are present in the body. A setting that is `null` gets its value from `defaults`.
 pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError> {
     let named = defaults.0.into_iter().filter(|(field, _)| params.has(field.name));
     let values = named.map(|(field, default)| {
@@ -56,7 +56,7 @@ pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError
     values.collect::<Result<_, _>>().map(Values)
 }
 
-/// Adds the ranges of the numbers to the schema of a table's changes.
+/// Adds the minimum and the maximum of each numeric setting in `fields` to the JSON schema `changes`.
 #[expect(clippy::cast_precision_loss, reason = "the ends of the ranges are small")]
 pub(crate) fn schema(changes: Schema, fields: &[Field]) -> Schema {
     let mut changes = changes.into_object();

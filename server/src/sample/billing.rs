@@ -28,15 +28,16 @@ const MAILS: &str = "sample.mails";
 pub(super) const QUEUES: [&str; 2] = [INVOICES, MAILS];
 const JSON: &str = "application/json";
 const INVOICE_INTERVAL: Duration = Duration::from_secs(3);
-/// An invoice is paid when this many later ones have been enqueued.
+/// An invoice is paid once this many newer invoices have been enqueued.
 const MAX_UNPAID_INVOICES: usize = 5;
 const ADDING_TIME: Duration = Duration::from_millis(600);
-/// The mailer's versions, with the milliseconds that a mail takes.
+/// The mailer's versions, each with its time per mail in milliseconds.
 const VERSIONS: [(&str, u64); 2] = [("1.4.0", 150), ("1.5.0", 900)];
 const DEPLOY_AFTER: Duration = Duration::from_secs(90);
 const DIGEST_SCHEDULE: &str = "digest";
 
-/// Returns the names of the queue's dead-letter topic and results topic, which the cluster may create by itself.
+/// Returns the names of the queue's dead-letter topic and results topic. The cluster creates these topics automatically
+/// when it needs them.
 pub(super) fn companion_topics(queue: &str) -> [String; 2] {
     [
         format!("dead.{queue}.{QUEUE_GROUP}"),
@@ -58,8 +59,8 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
             .set_topic(name, &[Setting::Description(SAMPLE_TOPIC_DESCRIPTION.to_owned())])
             .await?;
     }
-    // Skip overlapping runs, because the schedule keeps running after the gateway and its workers have ended, and must
-    // not pile up jobs.
+    // Skip a run while the previous run is unfinished. The schedule keeps firing after the gateway and its workers have
+    // ended, and would otherwise pile up jobs.
     let digest = Schedule::every(MAILS, Duration::from_mins(1))
         .job_name(DIGEST_SCHEDULE)
         .overlap(Overlap::Skip);

@@ -98,7 +98,8 @@ impl Supervisor {
         })
     }
 
-    /// Stops the nodes that this gateway or a crashed one started, and waits until all of them have ended.
+    /// Stops the nodes that were started by this gateway or by an earlier gateway that crashed. Waits until all of them
+    /// have ended.
     pub(crate) async fn shutdown(&self) {
         self.inner.closing.send_replace(true);
         let stops = self.slots().into_iter().map(|(index, slot)| async move {

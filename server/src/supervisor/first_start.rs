@@ -15,11 +15,13 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// one.
 const HOST_CHECK_PAUSE_RANGE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
-/// The running nodes of this machine, or the first failure if none of them started.
+/// The running nodes of this machine. If no node could be started, the error of the first failed node.
 pub(crate) type NodesStarted = Result<Vec<NodeSpec>, StartError>;
 
 impl Supervisor {
-    /// Watches the hosts of the other nodes, because a machine can get its name or its address after the gateway has started.
+    /// Periodically checks whether the host of a remote node has become this machine. A machine can get its name or its
+    /// address after the gateway has started. The gateway then controls that node, and starts it if `starts_nodes` is
+    /// true.
     pub(crate) fn watch_hosts(&self, starts_nodes: bool) {
         for (index, slot) in self.slots() {
             if slot.is_configured && !slot.is_local() {
@@ -52,7 +54,8 @@ impl Supervisor {
         }
     }
 
-    /// Starts the nodes of this machine, and returns those that run. Fails if there are such nodes and none of them runs.
+    /// Starts the nodes of this machine, and returns the running ones. Fails if this machine has nodes but none of them
+    /// is running.
     pub(crate) async fn start_local(&self) -> NodesStarted {
         let mut errors = self.start_all().await.errors;
         errors.retain(|error| self.index_of(&error.node).is_ok_and(|index| self.is_local(index)));

@@ -35,7 +35,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Resumes a node if it is frozen, so that it can handle SIGTERM or outlive the gateway.
+    /// Resumes a node if it is frozen. A frozen node could not handle SIGTERM, and would stay frozen after the gateway
+    /// has ended.
     pub(super) async fn resume_if_frozen(&self, index: usize) -> Result<(), ServiceError> {
         let slot = self.slot(index);
         match slot.process().filter(|_| slot.current.lock().is_frozen) {
@@ -44,8 +45,8 @@ impl Supervisor {
         }
     }
 
-    /// Notices a node that an earlier gateway has frozen, and a frozen node that somebody else has resumed. The
-    /// caller must hold the node's action lock.
+    /// Updates the node's frozen flag from the real state of its process. This detects a node that an earlier gateway
+    /// froze, and a node that somebody else has resumed. The caller must hold the node's action lock.
     pub(super) fn check_frozen(&self, index: usize) {
         let slot = self.slot(index);
         let is_new = matches!(*slot.state.borrow(), ProcessState::Starting { .. });
@@ -68,7 +69,7 @@ impl Supervisor {
     }
 }
 
-/// Returns whether a signal has stopped the process. `None` on a system without `/proc`.
+/// Returns whether the process is suspended, for example by SIGSTOP. Returns `None` on a system without `/proc`.
 fn is_stopped(pid: u32) -> Option<bool> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(") ")?.1.starts_with('T'))

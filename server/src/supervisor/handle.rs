@@ -7,7 +7,7 @@ use std::{io, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-/// The pause between two checks whether a process has ended, on systems without pidfds.
+/// How often to check whether a process has ended, on systems without pidfds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -18,8 +18,8 @@ pub(super) struct ProcessHandle {
 }
 
 impl ProcessHandle {
-    /// Opens a handle to the process with this id. Fails if the process does not exist or if the gateway may not signal
-    /// it.
+    /// Opens a handle to the process `pid`. Fails if the process does not exist, or if the gateway lacks permission to
+    /// signal it.
     pub(super) fn open(pid: u32) -> io::Result<Self> {
         let pid = to_pid(pid)?;
         #[cfg(target_os = "linux")]
@@ -54,7 +54,7 @@ impl ProcessHandle {
     }
 }
 
-/// Returns whether a process with this id exists and the gateway may signal it.
+/// Returns whether the process `pid` exists and the gateway has permission to signal it.
 pub(super) fn is_alive(pid: u32) -> bool {
     to_pid(pid).is_ok_and(|pid| test_kill_process(pid).is_ok())
 }

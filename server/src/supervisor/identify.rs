@@ -1,7 +1,7 @@
-//! Checks whether a process on this machine is a certain node, by its command line.
+//! Checks a process's command line to find out whether the process is a given node.
 //!
-//! A node reports its process id on its admin port. If this port is a tunnel to another machine, the id may belong to a
-//! different process here, which the gateway must not signal.
+//! A node reports its process id on its admin port. If that port is a tunnel to another machine, the same id can belong
+//! to an unrelated process on this machine. The gateway must not signal that process.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ pub(super) fn was_started_as(pid: u32, id: &str) -> bool {
             .any(|pair| pair[0] == "--id" && pair[1] == id)
 }
 
-/// Returns whether a gateway has started the process as the node `id`, with its data in another place than `data_root`.
+/// Returns whether a gateway started the process as the node `id`, but with a `--data-root` other than `data_root`.
 pub(super) fn has_other_data_root(pid: u32, id: &str, data_root: &Path) -> bool {
     let line = arguments(pid).join(" ");
     let Some((_, rest)) = line.split_once(&format!("--id {id} --config ")) else {

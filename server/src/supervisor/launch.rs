@@ -4,7 +4,7 @@
 //! terminal and after a crash of the gateway.
 //!
 //! The file `logs/start.err` in the node's data directory contains the node's standard error since its last start. If
-//! the node ends with an error, the file tells the reason.
+//! the node exits with an error, the reason is in that file.
 
 use std::{
     fs::File,
@@ -47,7 +47,7 @@ pub(super) enum LaunchError {
     Spawn(PathBuf, io::Error),
     #[error("cannot watch the process: {0}")]
     Watch(io::Error),
-    /// The node has ended, with this last line or this exit status.
+    /// The node's process has ended. The text is its last line on standard error, or else its exit status.
     #[error("{0}")]
     Exited(String),
     #[error("process {pid} is running, but its admin port {port} did not answer within {} s", START_TIMEOUT.as_secs())]
@@ -67,14 +67,14 @@ pub(crate) struct Launcher {
     /// Whether nodes are started with `--allow-faults`.
     pub(crate) allow_faults: Arc<AtomicBool>,
     pub(crate) restart_nodes: bool,
-    /// Whether the gateway automatically starts the nodes of its data root. It then ignores nodes that use another gateway's
-    /// data root.
+    /// Whether the gateway automatically starts the nodes of its data root. If true, the gateway ignores nodes that use
+    /// another gateway's data root.
     pub(crate) starts_nodes: bool,
 }
 
 impl Launcher {
-    /// Returns the path of the `wiber-node` executable: `given`, or the executable next to the gateway's own one, or
-    /// the one in `PATH`.
+    /// Returns the path of the `wiber-node` executable. Prefers `given`, then a `wiber-node` next to the gateway's
+    /// executable, then the `wiber-node` in `PATH`.
     pub(crate) fn find_binary(given: Option<PathBuf>) -> PathBuf {
         let next_to_gateway = || {
             let own = std::env::current_exe().ok()?;
@@ -102,8 +102,8 @@ impl Launcher {
             .args(["--started-by", "gateway"])
             .args(self.allow_faults.load(Relaxed).then_some("--allow-faults"))
             .env_remove(wiber_net::login::PASSWORD_VARIABLE)
-            // Pass the log format as a variable, because a node of an older version ignores an unknown variable but
-            // refuses an unknown option.
+            // Pass the log format as an environment variable instead of an option. An older node ignores an unknown
+            // variable, but refuses an unknown option.
             .env("WIBER_LOG_FORMAT", log_format)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -29,8 +29,8 @@ impl LockFile {
 
     /// Returns the process that uses this data directory, or `None` if no process uses it.
     ///
-    /// First checks whether the process named in the file is running, and only then tests the lock. The test takes the
-    /// lock for a moment, and a node that starts at this moment would fail.
+    /// First checks whether the process named in the file is running, and only then tests the lock. The order matters
+    /// because the test holds the lock briefly, and a node that starts at that moment would fail.
     pub(super) fn holder(&self) -> Option<LockHolder> {
         let mut file = File::open(&self.0).ok()?;
         let mut text = String::new();

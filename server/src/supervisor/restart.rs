@@ -7,12 +7,12 @@ use wiber_api::service::NodeAction;
 
 use super::{Supervisor, slot::NodeSlot};
 
-/// The first and the longest pause before a restart. The pause doubles with each restart. It is reset once the node has run
-/// for as long as the longest pause.
+/// The first and the longest pause before a restart. The pause doubles with each restart. It returns to the first value
+/// once the node has run for at least the longest pause.
 const RESTART_PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
 
 impl Supervisor {
-    /// Plans the next start of a node that has failed.
+    /// Schedules a restart of a failed node, if `--restart-nodes` is set.
     pub(super) fn restart_later(&self, index: usize) {
         if !self.inner.launcher.restart_nodes {
             return;
@@ -39,8 +39,8 @@ impl Supervisor {
             }
             if let Err(error) = supervisor.start_locked(index).await {
                 tracing::error!("{} did not start: {error}", slot.id);
-                // Schedule the next attempt here. No process was started, so there will be no process exit that
-                // schedules it.
+                // Schedule the next attempt here. Normally the exit of a process schedules the restart, but this
+                // attempt failed without starting a process.
                 if *slot.restarts.lock() == planned {
                     supervisor.restart_later(index);
                 }
@@ -55,8 +55,8 @@ impl Supervisor {
         if !launcher.restart_nodes || !matches!(action, NodeAction::Stop | NodeAction::Kill) {
             return false;
         }
-        // If the gateway did not start the node, systemd may restart it. Write a marker file, which makes
-        // `wiber-node@.service` skip its next start.
+        // If the gateway did not start the node, systemd might restart it. To prevent that, write a marker file:
+        // `wiber-node@.service` skips its next start if the file exists.
         let marker = launcher.data_root.join(format!("{}.stopped", slot.id));
         if slot.process().is_some()
             && !slot.current.lock().by_gateway

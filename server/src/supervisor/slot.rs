@@ -16,7 +16,8 @@ use super::{
     process::{Exit, Process},
 };
 
-/// Whether and how the gateway has asked a process to stop. A process that ends without a request has failed.
+/// Whether and how the gateway has asked a process to stop. If a process ends although no stop was requested, it counts
+/// as failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum StopRequest {
     /// The gateway has not asked the process to stop.
@@ -62,7 +63,7 @@ pub(super) struct CurrentProcess {
     pub(super) is_frozen: bool,
 }
 
-/// The automatic starts of a node.
+/// The state of a node's automatic restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Restarts {
     /// The time of the last automatic start, and the pause before it.
@@ -108,7 +109,7 @@ impl NodeSlot {
         self.spec.lock().clone()
     }
 
-    /// Gives the node another address. Blocks while the host name is looked up.
+    /// Changes the node's address. Blocks the thread while it looks up the host name.
     pub(super) fn move_to(&self, spec: NodeSpec) {
         self.local.store(is_this_machine(&spec.host), Ordering::Relaxed);
         *self.spec.lock() = spec;
@@ -118,7 +119,7 @@ impl NodeSlot {
         self.local.load(Ordering::Relaxed)
     }
 
-    /// Returns why the gateway cannot start the node. `None` if it can.
+    /// Returns the reason why the gateway cannot start the node, or `None` if the gateway can start it.
     pub(super) fn start_refusal(&self) -> Option<LaunchError> {
         if !self.is_local() {
             return Some(LaunchError::OtherMachine(self.spec()));
@@ -131,7 +132,7 @@ impl NodeSlot {
     }
 }
 
-/// Returns whether `host` is this machine, by trying to listen at its addresses.
+/// Returns whether `host` is this machine. The test is whether this process can listen on an address of `host`.
 pub(crate) fn is_this_machine(host: &str) -> bool {
     if host.eq_ignore_ascii_case("localhost") {
         return true;

@@ -1,9 +1,9 @@
-//! The trace events of the last ten minutes, in bounded memory. An event takes about 450 bytes.
+//! The trace events of the last ten minutes, in bounded memory. An event needs about 450 bytes.
 //!
-//! The newest events are all kept. Older events are *thinned*: only the first events of each five-second window stay. So a
-//! quiet period stays complete, and a busy period keeps short runs in which arrows and messages are complete. Elections and
-//! faults have their own queues. An event's age counts from its arrival, so that a node's wrong clock cannot cause a
-//! deletion.
+//! The newest events are all kept. Older events are *thinned*: only the first events of each five-second window are
+//! kept. So a quiet period stays complete. A busy period keeps short unbroken runs of events, which still show whole
+//! RPCs and messages. Elections and faults have their own queues. An event's age is measured from its arrival at the
+//! gateway, so that a node's wrong clock cannot cause a deletion.
 
 #[cfg(test)]
 mod tests;
@@ -32,15 +32,16 @@ const WINDOW_US: i64 = 5_000_000;
 const MAX_EVENTS_PER_WINDOW: usize = 330;
 /// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
 const MAX_THINNED_EVENTS: usize = 40_000;
-/// Maximum number of older events of [`EventClass::Change`], and of [`EventClass::Ballot`]. Beyond it, the oldest are dropped.
-/// These events do not expire, so that the election of a leader can be replayed for as long as it leads.
+/// Maximum number of older events of [`EventClass::Change`]. The same limit applies to [`EventClass::Ballot`]. Beyond
+/// the limit, the oldest events are dropped. These events never expire by age, so that the current leader's election
+/// can be replayed however long ago it was.
 const MAX_RARE_EVENTS: usize = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventClass {
     /// A role, a vote, a fault, or a node's first append or commit of a term.
     Change,
-    /// An RPC message of an election. A minority repeats these for as long as it has no leader.
+    /// An RPC message of an election. Nodes in a minority repeat these messages for as long as they have no leader.
     Ballot,
     /// A heartbeat, or the request of a read.
     Routine,
@@ -61,7 +62,8 @@ struct EventSource {
     /// The epoch and the sequence number of the newest event. Used to skip the old events that a node sends again after
     /// a reconnect.
     newest: (i64, u64),
-    /// The cluster time of the newest event minus its time of arrival.
+    /// How far the node's clock is ahead: the cluster time of its newest event, minus the time when that event arrived
+    /// at the gateway.
     ahead_us: i64,
     append_term: u64,
     commit_term: u64,
@@ -97,7 +99,7 @@ pub(crate) struct TracePage {
     thinned_before_us: Option<i64>,
 }
 
-/// The archive. Every `now_us` is a reading of one monotonic clock.
+/// The archive of trace events. All `now_us` arguments of its methods must come from the same monotonic clock.
 #[derive(Default)]
 pub(crate) struct Archive {
     roster: Roster,
@@ -142,8 +144,8 @@ impl Archive {
         self.thinned.drain(..expired(&self.thinned));
     }
 
-    /// Records the members and the leader from a status. If a new cluster has replaced the old one, forgets the old cluster,
-    /// because terms and indexes start again.
+    /// Records the members and the leader from a status. If a new cluster has replaced the old one, discards the old
+    /// cluster's data, because the new cluster reuses its terms and indexes.
     pub(crate) fn record_status(&mut self, status: &NodeStatus, now_us: i64) {
         if let Some(id) = status.cluster_id {
             let is_new = self.clusters.values().all(|known| *known != id);
@@ -200,7 +202,8 @@ impl Archive {
         queue.push_back(kept);
     }
 
-    /// Counts an event towards its node's share of its window. Returns `false` if the share is used up.
+    /// Decides whether thinning keeps an event. Each node gets an equal share of `MAX_EVENTS_PER_WINDOW`. Counts the
+    /// event towards its node's share, and returns `false` if that share is used up.
     fn admit_to_window(&mut self, kept: &ArchivedEvent) -> bool {
         let share = MAX_EVENTS_PER_WINDOW / self.sources.len();
         let window = kept.at_us.div_euclid(WINDOW_US);
@@ -221,7 +224,7 @@ impl Archive {
             .flatten()
     }
 
-    /// Returns the cluster time, by the median of the nodes' clocks.
+    /// Estimates the current cluster time as the median of the nodes' clocks.
     pub(crate) fn cluster_time_us(&self, now_us: i64) -> i64 {
         let mut ahead: Vec<i64> = self.sources.values().map(|source| source.ahead_us).collect();
         ahead.sort_unstable();

@@ -21,15 +21,15 @@ use wiber_protocol::event::{EventKind, RpcKind};
 use self::facts::{Cause, ElectionFacts, ballot};
 use super::TraceExcerpt;
 
-/// Maximum number of elections in the list. Those closest to the shown one are listed.
+/// Maximum number of listed elections. The list contains the elections that are closest to the displayed election.
 const MAX_LISTED: usize = 24;
 /// Elections up to this long after a period's end still count as part of the period, because the gateway only estimates the
 /// cluster time.
 const MARGIN_US: i64 = 5_000_000;
 
 impl TraceExcerpt {
-    /// Returns two maps from a term to the time of its election. The first has the terms with a vote. The second also
-    /// includes the terms with only failed pre-votes.
+    /// Returns two maps from a term to the time of its election. The first map contains the terms that had a real vote.
+    /// The second map also contains the terms that had only failed pre-votes.
     fn election_times(&self) -> [BTreeMap<u64, i64>; 2] {
         let (mut voted, mut known) = (BTreeMap::new(), BTreeMap::new());
         for event in self.events.iter().filter(|event| event.term > 0) {
@@ -59,7 +59,8 @@ impl TraceExcerpt {
             .collect()
     }
 
-    /// Returns the election of `term`, or the newest one. While a node leads, failed pre-votes do not count as the newest.
+    /// Returns the election of `term`, or the newest election if `term` is `None`. If `has_leader` is true, a term with
+    /// only failed pre-votes is never chosen as the newest.
     pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
         let events = self.events();
         let [voted, known] = self.election_times();
@@ -133,9 +134,9 @@ fn initial_voter_state(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> Ele
         .filter_map(|rpc| rpc.received.or(rpc.returned))
         .chain(facts.events_of_node(id, EventKind::Append));
     let is_heard = asks || signs.any(|event| facts.shifts.corrected_time(event) <= over_us);
-    // Decide whether the node was running at the election's first step. The node that first asked for votes was. Any
-    // other node is assumed to have been running, unless there was an outage or it started after the leader was last
-    // heard.
+    // Decide whether the node was running at the election's first step. The node that first asked for votes was
+    // certainly running. Assume that any other node was running too, unless there was an outage, or the node started
+    // after the last message from the leader.
     let was_there = facts.first_actor() == Some(id)
         || !(facts.had_outage()
             || facts

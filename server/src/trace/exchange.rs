@@ -1,9 +1,9 @@
-//! Joins the four events of an RPC (request sent and received, response sent and received), and aligns the nodes'
-//! clocks by them.
+//! Joins the four events of an RPC (request sent and received, response sent and received), and uses them to align the
+//! nodes' clocks.
 //!
-//! The error of a node's cluster time can exceed the time of a hop, so that a message seems to arrive before it was
-//! sent. In that case, the node's times are shifted until request and response take equally long, as in NTP (RFC 5905,
-//! section 8).
+//! A node's cluster time can be off by more than the duration of a network hop. A message then seems to arrive before
+//! it was sent. In that case, the node's times are shifted until request and response take equally long, as in NTP (RFC
+//! 5905, section 8).
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub(super) struct RpcExchange<'a> {
 }
 
 impl<'a> RpcExchange<'a> {
-    /// Returns each RPC that has an event which `is_wanted` accepts. The RPCs of one process are in the order in which they
-    /// were sent.
+    /// Returns the RPCs that have at least one event accepted by `is_wanted`. The RPCs of one process are sorted in
+    /// sending order.
     pub(super) fn find(
         events: &[&'a TraceEvent],
         is_wanted: impl Fn(RpcKind, &TraceEvent) -> bool,
@@ -81,7 +81,7 @@ impl<'a> RpcExchange<'a> {
 pub(super) struct TimeCorrections<'a>(pub(super) BTreeMap<&'a str, i64>);
 
 impl<'a> TimeCorrections<'a> {
-    /// Aligns every node that has exchanged messages with the node `reference`.
+    /// Computes time corrections relative to the node `reference`, for every node that has exchanged messages with it.
     pub(super) fn relative_to(reference: &str, exchanges: &[RpcExchange<'a>]) -> Self {
         // For each node, the shortest apparent time of a hop: `[from the reference to the node, from the node to the
         // reference]`.

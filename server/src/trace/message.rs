@@ -19,7 +19,8 @@ use super::{TraceExcerpt, exchange::TimeCorrections, roster::Roster};
 const MAX_CANDIDATES: usize = 300;
 /// A search looks for a candidate's events within this many events before and after its acknowledgement.
 const NEIGHBOURHOOD_EVENTS: usize = 1_500;
-/// A step's usual duration is the median over at most this many messages, and at least [`MIN_SAMPLES`].
+/// A step's usual duration is the median over a sample of messages. The sample has at most this many messages, and
+/// needs at least [`MIN_SAMPLES`].
 const MAX_SAMPLES: usize = 20;
 const MIN_SAMPLES: usize = 3;
 
@@ -42,8 +43,8 @@ impl TraceExcerpt {
         let others: Vec<_> = fully_traced_messages(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
-        // Skip the first two steps. The second one has no usual duration, because its start time is stored only in the
-        // record, and the trace of the other messages lacks it.
+        // Compute no usual duration for the first two steps. For the second step, it cannot be computed: the step's
+        // start time is stored only in the record, and the other messages are known only from the trace.
         for span in way.spans.iter_mut().skip(2) {
             let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
             let alike = alike.filter(|other| other.step == span.step && other.node == span.node);
@@ -143,8 +144,8 @@ fn build_message_way(events: &[&TraceEvent], roster: &Roster, subject: &TracedMe
     way
 }
 
-/// Returns the steps that must have happened but were not recorded. A message need not have been delivered, and only a
-/// majority must have stored it.
+/// Returns the steps that must have happened but were not recorded. Delivery is optional, so it never counts as
+/// missing. Replication and flushing are required only on a majority of the voters.
 fn missing_steps(facts: &MessageFacts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
     let lacks_answers = facts.commit.is_some()
         && facts.inherited_commit().is_none()

@@ -1,4 +1,4 @@
-//! Who was a member at each position of the log, and who led each term.
+//! Records the cluster's members at each log index, and the leader of each term.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use wiber_protocol::{
 /// Maximum number of terms, and of memberships. Beyond it, the oldest are forgotten.
 const MAX_REMEMBERED: usize = 1_024;
 
-/// The names of the members, each with whether it votes.
+/// Maps each member's name to whether that member is a voter.
 pub(super) type Members = BTreeMap<String, bool>;
 
 #[derive(Clone, Default)]
@@ -62,7 +62,8 @@ impl Roster {
         self.leaders.get(&term).map(String::as_str)
     }
 
-    /// Returns the membership at a log index, or else the oldest known one.
+    /// Returns the members at the log index `index`. If `index` precedes all known memberships, returns the oldest
+    /// known membership.
     pub(super) fn members(&self, index: u64) -> impl Iterator<Item = (&str, bool)> {
         let known = self
             .memberships

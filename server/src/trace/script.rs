@@ -23,7 +23,7 @@ impl TraceScript {
         self.events.last_mut().unwrap()
     }
 
-    /// Adds as many of the four events of an RPC as there are `times`.
+    /// Adds the first `times.len()` of an RPC's four events, one event at each of the `times`.
     pub(super) fn rpc(&mut self, kind: RpcKind, [from, to]: [&str; 2], times: &[i64]) -> &mut [TraceEvent] {
         let first = self.events.len();
         let events = [

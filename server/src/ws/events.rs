@@ -179,8 +179,8 @@ struct Writer {
 impl Writer {
     fn event(&mut self, item: Item) -> Bytes {
         let frame = match item {
-            // Encode the event once for all streams. Streams that share a record have the same cluster and pattern, so
-            // the event's id is the same for them.
+            // Encode the event once, and reuse it for all streams. This is safe because streams that share a record
+            // have the same cluster and pattern, and so compute the same event id.
             Item::Record(record) => {
                 return record.encoded(Encoding::Event, |record| {
                     let id = self.id(record.offset + 1, record.log_index, record.logical_time);
@@ -208,8 +208,9 @@ impl Writer {
         encode_named_event(&frame, &format!("retry: {RETRY_MS}\n{id}"))
     }
 
-    /// Returns the last event, which says that the cluster was replaced. If the stream has not sent an id yet, this
-    /// event gets an id of the old cluster. An `EventSource` sends that id when it reconnects, gets 410, and gives up.
+    /// Returns the stream's final event, which says that the cluster was replaced. If the stream has not sent an event
+    /// id yet, this event carries an id of the old cluster. An `EventSource` then reconnects with that id, gets 410,
+    /// and stops retrying.
     fn ended_event(&self) -> Bytes {
         let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
         encode_named_event(&Frame::cluster_replaced(), &id.unwrap_or_default())

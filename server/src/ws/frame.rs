@@ -1,4 +1,4 @@
-//! The frames of `/live/records`, which are also the events of a stream.
+//! The frames of `/live/records`. Server-sent event streams use the same frames as their events.
 
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The frames of a WebSocket (RFC 6455, section 5), without I/O.
 //!
-//! tungstenite's own socket keeps buffers as large as the largest message that it has sent or received. With thousands
-//! of sockets that would be gigabytes, so only its frame headers are used.
+//! This module uses tungstenite only for frame headers. tungstenite's own socket type keeps buffers as large as the
+//! largest message that it has sent or received. With thousands of sockets, those buffers would take gigabytes.
 
 use std::io::Cursor;
 
@@ -29,7 +29,7 @@ pub(crate) enum Received {
     Text(String),
     Binary(Vec<u8>),
     Ping(Vec<u8>),
-    /// A close frame. Contains the code with which to answer it.
+    /// A close frame. Contains the close code to send back.
     Close(CloseCode),
     /// A pong, or a part of a message.
     Other,

@@ -1,6 +1,6 @@
-//! The parameter `heartbeat` of sockets and event streams. A browser hides pings and SSE comments from its page, so the
-//! page needs a frame to distinguish a quiet topic from a dead connection. Existing clients do not know that frame, so
-//! it is sent only on request.
+//! The parameter `heartbeat` of sockets and event streams. A browser hides pings and SSE comments from the page's
+//! scripts. So the page needs a heartbeat frame to distinguish a quiet topic from a dead connection. Existing clients
+//! do not expect that frame, so it is sent only if the client sets this parameter.
 
 use axum::{extract::FromRequestParts, http::request::Parts};
 use schemars::JsonSchema;

@@ -46,9 +46,9 @@ use crate::{
 /// Maximum number of messages from the client that wait in the queue.
 const MAX_QUEUED_MESSAGES: usize = 16;
 
-/// Joins a consumer group. Returns the input for the client's commands, and the frames to send to the client. The frames end
-/// when the group is deleted or cannot be joined, or when the cluster is recreated. If the input is dropped, they end after
-/// its last command.
+/// Joins a consumer group. Returns an `Input` for the client's commands, and the stream of frames for the client. The
+/// stream ends when the group is deleted or cannot be joined, or when the cluster is recreated. If the `Input` is
+/// dropped, the stream ends after the last command has finished.
 pub(super) fn frames(
     messages: &Messages,
     (topic, group): (&str, &str),
@@ -89,9 +89,9 @@ pub(super) fn frames(
                 () = &mut recreated => break,
                 event = socket.seat.member().next_detailed() => match event {
                     Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
-                    // The worker takes no more records, so drop this one. The node takes back the records that never
-                    // reached the worker. A record of an older log format has no receipt and cannot be given back, so
-                    // it is passed on.
+                    // The worker accepts no more records, so drop this record. The node reclaims the records that never
+                    // reached the worker. That needs a receipt, and records in older log formats have none. Those
+                    // records are still sent to the worker, by the next match arm.
                     Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
@@ -140,8 +140,9 @@ impl SharedMemberState {
         self.messages.group(&self.topic, &self.group)
     }
 
-    /// Returns whether a record that the socket delivered up to the time `until` may still be pending. Asks the cluster,
-    /// because the worker can also answer and extend records on other connections.
+    /// Returns whether a record that the socket delivered up to the time `until` could still be pending. The socket's
+    /// own state is not enough, because the worker can also answer and extend records on other connections. So this
+    /// method asks the cluster.
     async fn is_busy(self: Arc<Self>, until: Instant) -> bool {
         let Some(offset) = self.in_flight.lock().highest_open(until) else {
             return false;
@@ -164,9 +165,10 @@ struct Socket {
     is_draining: bool,
     connection: Arc<Connection>,
     shared: Arc<SharedMemberState>,
-    /// The running commands of the client. A result is `None` if its command was confirmed at the start.
+    /// The client's running commands. A command's result is `None` if the client already got the confirmation when the
+    /// command started.
     running: RunningCommands<Option<Frame>>,
-    /// The command that waits for running ones.
+    /// The next command. It waits here until the running commands allow it to start.
     next: Option<MemberCommand>,
 }
 
@@ -193,8 +195,8 @@ impl Socket {
     fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
-                // A redelivery may mean that the client's machine has vanished, so check that it still answers.
-                // Otherwise jobs would keep going to this member until their attempts are used up.
+                // A redelivery can be a sign that the client's machine is gone, so check that the client still answers.
+                // Otherwise the group would keep delivering jobs to this member until their attempts are used up.
                 if payload.delivery > Some(1) {
                     self.connection.probe_peer();
                 }
@@ -288,8 +290,8 @@ impl Socket {
         Ok(None)
     }
 
-    /// Runs a command that concerns the records in `about`. If `is_answer` is true and the command succeeds, these records
-    /// count as answered. An error frame contains `offset`.
+    /// Runs a command on the records in `about`. If `is_answer` is true and the command succeeds, marks these records
+    /// as answered. If the command fails, the error frame contains `offset`.
     fn start(
         &mut self,
         about: AffectedRecords,
@@ -315,8 +317,8 @@ impl Socket {
     }
 }
 
-/// Gives back the record at `offset`. With a receipt, the nack uses the same connection as the other commands, so their
-/// order is kept. Records of older log formats have no receipt.
+/// Nacks the record at `offset`. Prefers the receipt, because a nack by receipt uses the same connection as the other
+/// commands, which keeps them in order. Records in older log formats have no receipt, and are nacked by offset.
 async fn nack(handle: MemberHandle, by_receipt: Option<(Group, String)>, offset: u64) {
     let Some((group, receipt)) = by_receipt else {
         return handle.nack_offset_and_wait(offset).await;

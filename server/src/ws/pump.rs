@@ -31,7 +31,7 @@ use super::{
 };
 use crate::messages::CHANGE_TIMEOUT;
 
-/// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
+/// The connection is closed if the browser shows no sign of life for this many ping intervals (45 s).
 const MAX_IDLE_PINGS: u32 = 3;
 const DEADLINE_ROUNDING_MS: u64 = 250;
 /// At a shutdown, the commands that a worker has already sent get this long to finish.
@@ -39,11 +39,11 @@ const LAST_COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Frames that are ready are written to the socket together, up to this size.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// The side of a socket that takes the client's messages.
+/// The receiver of a client's messages on a socket.
 pub(super) struct Input {
     pub commands: mpsc::Sender<Vec<u8>>,
-    /// Returns whether the client may still be working on a record that was delivered up to the given time. A busy
-    /// worker may not read its socket, so no timeout applies to it.
+    /// Returns whether the client could still be working on a record that was delivered up to the given time. Timeouts
+    /// do not apply to such a busy worker, because it might not read its socket while it works.
     pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
@@ -90,7 +90,8 @@ impl Pump {
         self.socket.close(code.into(), reason).await;
     }
 
-    /// Returns the code and the reason of the close frame, or `None` if none can be sent.
+    /// Runs the socket until it must close. Returns the code and the reason for the close frame, or `None` if no close
+    /// frame can be sent.
     async fn run_until_closed(
         &mut self,
         frames: &mut Fuse<BoxStream<'static, Message>>,
@@ -153,7 +154,8 @@ impl Pump {
         }
     }
 
-    /// Returns when the browser counts as gone. A slow reader gets its pings late, so reading is a sign of life, too.
+    /// Returns the time at which a silent browser counts as disconnected. Reading from the socket also counts as a sign
+    /// of life, because a slow reader receives its pings late and cannot answer them in time.
     fn idle_deadline(&self) -> Instant {
         let resumed_at = self.socket.connection.resumed_at().unwrap_or(self.last_received);
         self.last_received.max(resumed_at) + self.ping_interval * MAX_IDLE_PINGS
@@ -163,7 +165,7 @@ impl Pump {
     /// the wait. The timeout does not apply to a busy worker.
     async fn await_reader(&mut self) -> Option<()> {
         let (connection, idle_at) = (self.socket.connection.clone(), self.idle_deadline());
-        // A worker counts as busy until the cluster has said otherwise.
+        // Treat a worker as busy, and so exempt from the send timeout, until `is_busy` below returns false.
         connection.set_send_timeout_exempt(self.input.is_some());
         let mut sending = pin!(self.socket.flush());
         loop {
@@ -181,8 +183,8 @@ impl Pump {
     }
 }
 
-/// Rounds a deadline down to a multiple of 250 ms. Idle sockets then wake up together, which matters because a wake-up costs
-/// more than a ping.
+/// Rounds a deadline down to a multiple of 250 ms, so that idle sockets wake up together. This saves CPU time, because
+/// a wake-up costs more than a ping.
 pub(crate) fn round_deadline(due: Instant) -> Instant {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let ms = u64::try_from((due - *START).as_millis()).unwrap_or_default();
@@ -237,7 +239,8 @@ async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
     }
 }
 
-/// Waits for free space in `input`, and moves the `pending` message there. Drops it if nothing takes messages.
+/// Waits for free space in `input`, and moves the `pending` message there. Drops the message if `input` is `None` or
+/// closed.
 async fn forward_pending_message(input: Option<&Input>, pending: &mut Option<Vec<u8>>) {
     let permit = match input {
         Some(input) => input.commands.reserve().await.ok(),

@@ -30,7 +30,8 @@ use crate::{
     worker,
 };
 
-/// Timeout for the listing. It is short, because a socket must open even while the nodes do not answer.
+/// Timeout for listing a topic's groups before a join. It is short, because a socket must open even while the nodes do
+/// not answer.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(JsonSchema)]
@@ -156,7 +157,8 @@ impl RecordsQuery {
         parse_start(self.from, self.start, self.since, self.after)
     }
 
-    /// Removes the settings of the group from the request if the group exists, so that joining does not change them.
+    /// If the group already exists, removes the group settings from this request, so that joining does not change the
+    /// existing settings.
     async fn keep_group_settings(&mut self, messages: &Messages, topic: &str) -> Result<(), ApiError> {
         if let Some(group) = &self.group
             && (self.ack_timeout.is_some() || self.max_deliveries.is_some())
@@ -172,7 +174,8 @@ impl RecordsQuery {
         Ok(())
     }
 
-    /// Returns whether joining is known to change no setting of an existing group.
+    /// Returns true if joining will certainly not change any setting of an existing group. Returns false if the request
+    /// has settings and the groups cannot be listed in time.
     async fn leaves_group_unchanged(&self, messages: &Messages, topic: &str) -> bool {
         if self.ack_timeout.is_none() && self.max_deliveries.is_none() {
             return true;

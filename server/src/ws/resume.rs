@@ -1,8 +1,8 @@
 //! Checks that the position of a reconnecting client still refers to the same records.
 //!
-//! Offsets restart at 1 in a new cluster, and may restart when a topic is deleted and created again. So a client sends
-//! the id of its cluster, and the index of a log entry at which its offsets were valid. If the topic was created after
-//! that entry, its offsets have restarted.
+//! Offsets restart at 1 in a new cluster. They can also restart when a topic is deleted and created again. So the
+//! client sends two values along with its position: the cluster's id, and a log index from the time when its offsets
+//! were valid. If the topic was created after that log index, the topic's offsets have restarted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,16 +29,17 @@ pub(super) const CLUSTER_ID_RULE: TextRule = ("the id from the event `connected`
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 });
 
-/// The cluster and the log index for which a client's saved position is valid.
+/// The cluster and the log index that a client's saved position belongs to.
 #[derive(Clone, Default)]
 pub(super) struct Origin {
     pub cluster: Option<String>,
-    /// A log index at which the topic had the client's offsets. 0 if the client has not seen the topic.
+    /// A log index from the time when the client's offsets were valid for the topic. 0 if the client has never seen the
+    /// topic.
     pub log_index: u64,
 }
 
 impl Origin {
-    /// Takes the parameters `cluster` and `log_index`.
+    /// Builds an `Origin` from the request parameters `cluster` and `log_index`.
     pub(super) fn new(cluster: Option<String>, log_index: Option<u64>) -> Result<Self, ApiError> {
         if cluster.is_none() && log_index.is_some() {
             return Err(ApiError::invalid(
@@ -51,7 +52,7 @@ impl Origin {
         })
     }
 
-    /// Returns whether the nodes are known to belong to another cluster.
+    /// Returns true if the nodes have reported a cluster id that differs from the client's.
     pub(super) fn is_replaced(&self, messages: &Messages) -> bool {
         self.cluster
             .as_ref()
@@ -139,8 +140,8 @@ impl Resumption {
     ) -> Option<Vec<Frame>> {
         match reader.cluster() {
             Some(now) if *self.origin.cluster.get_or_insert_with(|| now.to_owned()) != now => return None,
-            // Also check for a replaced cluster before the reader has connected. It may never connect, because a new
-            // cluster may never reach the client's Lamport time.
+            // Also check for a replaced cluster while the reader is not yet connected. The reader could otherwise wait
+            // forever, because a new cluster might never reach the client's Lamport time.
             None if self.origin.is_replaced(&self.messages) => return None,
             _ => {}
         }
@@ -186,10 +187,11 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Records that the client's position now refers to the topic that `end` describes.
+    /// Updates `origin`, so that the client's position refers to the topic that `end` describes.
     ///
-    /// If the client resumed by Lamport time and delivery starts right after deleted records, returns these records as
-    /// a gap. The client may or may not have missed them: nodes do not keep the Lamport times of deleted records.
+    /// Returns a gap if the client resumed by Lamport time and delivery starts right after deleted records. It is
+    /// unknown whether the client really missed those records, because nodes do not keep the Lamport times of deleted
+    /// records.
     fn adopt_topic(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);
@@ -202,8 +204,8 @@ impl Resumption {
         })
     }
 
-    /// Returns the topic's end, or `None` if the nodes cannot report it. Nodes of the first release cannot, but their topics
-    /// never restart their offsets.
+    /// Returns the topic's end, or `None` if the nodes do not support that request. Nodes of the first release do not
+    /// support it. That is harmless, because their topics never restart their offsets.
     async fn topic_end(&self, known: Option<TopicEnd>) -> Option<TopicEnd> {
         if known.is_some() {
             return known;

@@ -96,10 +96,11 @@ impl Socket {
         self.out.len()
     }
 
-    /// Sends the queued frames, which count towards the budget meanwhile. Returns `None` if the connection is lost. Cancel safe.
+    /// Sends the queued frames. While they wait to be sent, they count towards the memory budget. Returns `None` if the
+    /// connection is lost. Cancel safe.
     pub(crate) async fn flush(&mut self) -> Option<()> {
-        // Charge the memory budget only if the write has to wait. Most frames are sent at once, and so avoid the
-        // counter that all threads share.
+        // Charge the memory budget only if the write has to wait. Most frames are sent at once, so they never touch the
+        // budget's counter, which all threads share.
         let mut charge = None;
         poll_fn(|context| {
             let flushed = self.poll_flush(context);
@@ -124,15 +125,15 @@ impl Socket {
         Poll::Ready(flushed.ok())
     }
 
-    /// Sends the queued frames and a close frame, unless the client does not read.
+    /// Sends the queued frames and a close frame. Gives up after `CLOSE_TIMEOUT` if the client does not read them.
     pub(crate) async fn close(&mut self, code: u16, reason: &str) {
         let payload = [&code.to_be_bytes(), reason.as_bytes()].concat();
         framing::write(OpCode::Control(Control::Close), &payload, &mut self.out);
         // An error is ignored, because the connection is closed next.
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         if CloseCode::from(code) == CloseCode::Size {
-            // The rest of the message is unread, so closing resets the connection. Give the client a moment to read the
-            // close frame first.
+            // The rest of the oversized message is unread, so closing the socket will reset the connection. Wait first,
+            // so that the client can read the close frame.
             sleep(CLOSE_TIMEOUT).await;
         }
     }

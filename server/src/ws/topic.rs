@@ -106,8 +106,8 @@ pub(super) async fn open(
         .accept(upgrade, Waiting::Socket, frames)
 }
 
-/// Converts the items to this socket's frames. A new cluster or a new topic is first announced with `disconnected`,
-/// because released clients learn of it only from that frame.
+/// Converts the items to this socket's frames. When the cluster or the topic was replaced, first sends a `disconnected`
+/// frame, because released clients detect the replacement only from that frame.
 fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = Utf8Bytes> {
     stream! {
         let (mut expected, mut own_cluster, mut gap) = (0, None, None::<Gap>);
@@ -115,8 +115,8 @@ fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = 
             let text = match item {
                 Item::Record(record) => {
                     let (next_offset, log_index) = (record.offset, record.log_index);
-                    // Replaced and expired records leave gaps. Announce each gap, or the page would treat it as lost
-                    // messages.
+                    // Replaced and expired records leave gaps in the offsets. Announce each gap with a `Connected`
+                    // frame. Otherwise the page would treat the gap as lost messages.
                     if next_offset > expected {
                         yield json(&Frame::Connected { next_offset, cluster: own_cluster.clone(), log_index, skipped: None });
                     }

@@ -169,7 +169,8 @@ fn every_answer_has_the_security_headers() {
     ));
 }
 
-/// Waits for the answer to an incomplete request. Then stops sending, so that the gateway closes the connection at once.
+/// Waits for the answer to an incomplete request. Then shuts down the sending side, so that the gateway closes the
+/// connection at once.
 fn early_answer(stream: &mut TcpStream) -> Answer {
     stream.peek(&mut [0]).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();

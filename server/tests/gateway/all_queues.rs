@@ -44,7 +44,7 @@ fn pluck(list: &Value, pointer: &str) -> Vec<Value> {
     items.map(|item| item.pointer(pointer).unwrap().clone()).collect()
 }
 
-/// Follows a search to its end. Returns the last answer, with the jobs of all answers.
+/// Requests all pages of a search. Returns the last answer, but its lists `exact` and `jobs` cover all pages.
 fn search(ask: impl Fn(&str) -> Value, query: &str) -> Value {
     let mut whole = ask(&format!("jobs?{query}"));
     while let Some(next) = whole["next"].as_str() {
@@ -148,7 +148,7 @@ fn queue_with_a_job_in_each_state() -> TestGateway {
             &json!({"id": id, "name": "bill", "delay_ms": (id == "delayed").then_some(600_000)}),
         );
     }
-    // The group keeps only the end of this error.
+    // This error is so long that the group keeps only its end.
     let error = format!(
         "Traceback:\n  File \"a.py\"\nshop.Gone: no order\n{}",
         "KeyError: x\n".repeat(200)

@@ -1,4 +1,4 @@
-//! Tests the port for applications' users with a real node, and a client that writes the protocol's JSON itself.
+//! Tests the port for applications' users, with a real node. The test client writes the protocol's JSON by hand.
 
 mod limits;
 mod messages;

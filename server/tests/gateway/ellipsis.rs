@@ -1,4 +1,4 @@
-//! Compares texts in which some parts, such as times, differ from run to run.
+//! Compares texts while ignoring the parts that differ from run to run, such as times.
 
 /// Returns whether `text` matches `pattern`, in which each `…` stands for any text.
 pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {

@@ -8,7 +8,8 @@ use crate::{
     topics::call,
 };
 
-/// Returns what the stream has up to the record with the text `last`, and that record's id.
+/// Reads the event stream up to the record with the text `last`. Returns the text that was read, and that record's
+/// event id.
 fn read_stream_until(home: &TestGateway, id: &str, last: &str) -> (String, String) {
     let (mut stream, mut seen) = (connect(home.port), String::new());
     write!(

@@ -1,5 +1,5 @@
-//! A fake node, for what a real node cannot be made to do: fail on request, and start and end at once. It has a lock file,
-//! an admin port and a client port ([`line`]), but no messages.
+//! A fake node. Unlike a real node, it can fail on request, and it starts and ends at once. It has a lock file, an
+//! admin port and a client port ([`line`]), but stores no messages.
 //!
 //! The gateway starts a script instead of `wiber-node`. The script starts this test program again, which then runs only
 //! the ignored test [`fake_node`].
@@ -13,8 +13,8 @@
 //! | `mute` | the admin port stays closed |
 //! | `unheard` | a publish times out; without this file, it fails because there is no leader |
 //! | `subscribed` | contains the lines that answer a subscription |
-//! | `members` | contains the cluster's members as JSON; without it, they are those of the configuration |
-//! | `asked` | is written: the last request to change the members |
+//! | `members` | contains the cluster's members as JSON; without this file, the node reports the configured nodes |
+//! | `asked` | the node writes the last request to change the members into this file |
 //! | `say` | contains server-sent events, which are added to the event stream |
 //! | `faults` | clock faults are allowed, as with the option `--allow-faults` |
 
@@ -75,7 +75,8 @@ fn fake_node() {
     exit(0);
 }
 
-/// Returns a node as a voter. The digit in its name is its Raft id.
+/// Returns the `MemberStatus` of a voter for `spec`. The Raft id is the digit in the node's name, for example 2 for
+/// `n2`.
 pub(crate) fn member(spec: &NodeSpec) -> MemberStatus {
     MemberStatus {
         id: spec.id.clone(),
@@ -203,8 +204,8 @@ impl Node {
         }
     }
 
-    /// Writes the request's JSON body to the file `asked`, and changes nothing. Returns the HTTP response: the first
-    /// member cannot be removed.
+    /// Writes the request's JSON body to the file `asked`, but does not change the members. Returns the HTTP response:
+    /// 409 for a request to remove `n1`, and 200 for any other request.
     fn change_members(&self, request: &[u8]) -> String {
         let text = std::str::from_utf8(request).unwrap();
         assert!(text.starts_with("POST /members HTTP/1.1\r\n"), "{text}");

@@ -102,7 +102,8 @@ fn a_rejected_fault_is_answered_with_the_reason() {
     );
 }
 
-/// Regression test: a server function did not tell its route that the request is local, so it was always refused.
+/// Regression test: a server function did not tell its REST route that the request came from the local machine. The
+/// route therefore always refused the request.
 #[test]
 fn a_local_operator_may_switch_faults_on_by_the_server_function() {
     let mut home = TestGateway::without_gateway(1);

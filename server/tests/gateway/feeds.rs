@@ -1,4 +1,4 @@
-//! Tests that sockets share their subscriptions at the nodes, and that the sharing is invisible to each socket.
+//! Tests that sockets share their subscriptions at the nodes, and that sharing does not change what a socket receives.
 
 use std::{
     io::{Read as _, Write as _},
@@ -30,7 +30,7 @@ fn expect(socket: &mut Socket, offsets: impl IntoIterator<Item = u64>) {
     }
 }
 
-/// Returns the node and the number of subscriptions of each connection that has some.
+/// Lists the connections that have subscriptions. Returns the node and the number of subscriptions for each of them.
 fn subscribers(home: &TestGateway) -> Vec<(Value, u64)> {
     let (listed, mut found) = (home.get("/api/clients").json(), Vec::new());
     for node in listed["nodes"].as_array().unwrap() {
@@ -158,7 +158,8 @@ fn the_copies_of_a_large_record_for_stalled_readers_stay_within_the_budget() {
 fn a_node_that_is_cut_off_does_not_say_where_a_topic_ends() {
     let mut home = TestGateway::without_gateway(3);
     home.start_real_nodes(&["--allow-faults"]);
-    // Find out which node the gateway asks first: a table subscription connects to that node.
+    // Find out which node the gateway tries first. A subscription with `table=true` connects to that node, and its
+    // `connected` frame names the node.
     let first = Socket::open(home.port, "/live/records/t?table=true")
         .json_where(|frame| frame["event"] == "connected")["node"]
         .take();

@@ -1,4 +1,5 @@
-//! Tests that the server functions answer as their routes do, and runs the script of the manual.
+//! Tests that the server functions give the same answers as their REST routes. Also runs the example script from the
+//! manual.
 
 use std::process::Command;
 

@@ -18,7 +18,7 @@ use crate::{
     http::{Answer, send_request},
 };
 
-/// Starts a gateway and one real node, with this addition to `cluster.yaml`.
+/// Starts a gateway and one real node. `config` is appended to `cluster.yaml`.
 pub(crate) fn real_node(config: &str) -> TestGateway {
     let mut home = TestGateway::without_gateway(1);
     home.cluster.append_config(config);
@@ -113,13 +113,14 @@ impl TestGateway {
         self.cluster.data_root().join(id)
     }
 
-    /// Creates a file that makes a fake node misbehave (see [`crate::fake_node`]).
+    /// Creates the control file `what` in the folder of the fake node `id`. The file makes the node misbehave (see
+    /// [`crate::fake_node`]).
     pub(crate) fn set_fake_behaviour(&self, id: &str, what: &str) {
         fs::create_dir_all(self.node_folder(id)).unwrap();
         fs::write(self.node_folder(id).join(what), "").unwrap();
     }
 
-    /// Opens the file for the gateway's standard error. A failing test prints its end.
+    /// Opens the log file for the gateway's standard error. If a test fails, it prints the end of this file.
     pub(crate) fn log_file(&self) -> fs::File {
         fs::File::options()
             .create(true)
@@ -143,7 +144,8 @@ impl TestGateway {
             .arg(self.path("node.sh"))
             .env("NODE_DATA_ROOT", self.path("data"))
             .env("GATEWAY_PORT", "0")
-            // A backtrace would push the message of a panic out of the lines that a failing test prints.
+            // Turn backtraces off. A failing test prints only the end of the log, and a backtrace would push the panic
+            // message out of those lines.
             .env("RUST_BACKTRACE", "0")
             .env_remove("LEPTOS_SITE_ROOT")
             .env_remove("LEPTOS_OUTPUT_NAME")
@@ -164,7 +166,7 @@ impl TestGateway {
         self.launch(command);
     }
 
-    /// Starts a gateway that may open only this many files and connections.
+    /// Starts a gateway with a limit of `open_files` file descriptors.
     pub(crate) fn start_gateway_with_open_files(&mut self, open_files: usize) {
         let mut command = with_open_files(open_files, &self.command());
         command
@@ -229,9 +231,10 @@ impl TestGateway {
         send_request(self.port, "POST", path, &[], body)
     }
 
-    /// Sends a message for the topic `t` to the only node, which stores it only after the gateway has given up.
+    /// Freezes the only node, and posts a message for the topic `t`. Resumes the node after the gateway has given up,
+    /// and waits until the node has stored the message. Returns the gateway's answer.
     pub(crate) fn post_to_frozen_node(&self, path: &str, body: &str) -> Answer {
-        // This opens the gateway's connection for publishes.
+        // Publish once before the freeze, so that the gateway's connection for publishes is already open.
         assert_eq!(self.post("/api/topics/other/records", "").status, 200);
         self.post("/api/nodes/n1/freeze", "");
         let answer = self.post(path, body);
@@ -301,20 +304,20 @@ impl Drop for TestGateway {
     }
 }
 
-/// Writes an executable file in a child process. If this process opened the file, a child of a parallel test could
-/// inherit the descriptor for a moment, and running the script would fail with "Text file busy".
+/// Writes an executable file by running a shell. If this process opened the file itself, a process spawned by a
+/// parallel test could briefly inherit the descriptor. Running the script would then fail with "Text file busy".
 fn write_script(path: &Path, script: &str) {
     let write = r#"printf %s "$0" > "$1" && chmod 755 "$1""#;
     crate::tools::assert_succeeds(Command::new("sh").args(["-c", write, script]).arg(path));
 }
 
-/// Sends a signal to a process, which may have ended.
+/// Sends a signal to a process. Does nothing if the process has already ended.
 pub(crate) fn send_signal(signal: Signal, pid: u32) {
     let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
     let _ = kill_process(pid, signal);
 }
 
-/// Whether a process is running. A zombie is not.
+/// Returns whether a process is running. A zombie process counts as not running.
 pub(crate) fn is_alive(pid: u32) -> bool {
     let listed = Command::new("ps")
         .args(["-o", "stat=", "-p", &pid.to_string()])

@@ -40,7 +40,8 @@ impl Answer {
         detail
     }
 
-    /// Returns the `detail` of an error answer, and its other keys but `code`. Panics if the answer has another status.
+    /// Returns the `detail` of an error answer, and an object with all other keys except `code`. Panics unless the
+    /// answer's status is `status`.
     pub(crate) fn error_detail_and_fields(&self, status: u16) -> (String, Value) {
         assert_eq!(self.status, status, "{}", self.text());
         assert_eq!(self.header("content-type"), Some("application/json"));
@@ -58,8 +59,8 @@ pub(crate) fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// Sends a request with the headers in `lines`. Adds a `Host` header if `lines` has none, but no headers that only
-/// browsers send.
+/// Sends a request with the headers in `lines`. Adds a `Host` header if `lines` has none. Does not add browser-only
+/// headers, such as `Origin`.
 pub(crate) fn send_request(
     port: u16,
     method: &str,
@@ -97,7 +98,7 @@ pub(crate) fn send(port: u16, request: &str, body: &str) -> TcpStream {
     stream
 }
 
-/// Reads until `text` has arrived. It may read beyond it.
+/// Reads until `text` has arrived. Can also consume bytes that follow `text`.
 pub(crate) fn read_until(stream: &mut TcpStream, text: &str) {
     let (mut seen, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
     while !String::from_utf8_lossy(&seen).contains(text) {
@@ -108,10 +109,11 @@ pub(crate) fn read_until(stream: &mut TcpStream, text: &str) {
     }
 }
 
-/// Reads an answer until the gateway closes the connection. `request` names the request if there is no answer.
+/// Reads an answer until the gateway closes the connection. `request` is used only in the panic message for a missing
+/// answer.
 pub(crate) fn read_answer(stream: &mut TcpStream, request: &str) -> Answer {
     let (mut bytes, start) = (Vec::new(), Instant::now());
-    // An error alone is no failure, because the connection may be reset after the answer.
+    // Do not fail on a read error yet, because the connection can be reset after a complete answer.
     let ending = stream
         .read_to_end(&mut bytes)
         .map_or_else(|error| error.to_string(), |_| "connection closed".to_owned());

@@ -1,4 +1,4 @@
-//! Tests workers over HTTP and WebSockets with a real node, and runs those of `docs/work.md`.
+//! Tests workers over HTTP and WebSockets with a real node. Also runs the example workers in `docs/work.md`.
 
 use std::{path::Path, process::Command};
 
@@ -323,7 +323,8 @@ fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
     assert_eq!(pull(&home)["delivery"], 2);
 }
 
-/// Runs the code below a heading of the guide, with a job from before its start and one from after it.
+/// Runs the example worker below `heading` in `docs/work.md`. The worker must process one job published before it
+/// starts, and one published afterwards.
 fn check_worker(heading: &str, interpreter: &str) {
     let mut home = TestGateway::without_gateway(1);
     home.cluster.open_nats_ports();

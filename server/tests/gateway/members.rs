@@ -24,8 +24,8 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     home.use_real_nodes();
     home.start_gateway();
     home.start_cluster();
-    // Wait until all nodes follow the leader. Until the other nodes have the log's first entry, they cannot elect a
-    // leader without the founder.
+    // Wait until all nodes follow the leader. The other nodes need the log's first entry before they can elect a leader
+    // without the founder (the node that created the cluster).
     wait_for("all nodes follow the leader", TIMEOUT, || {
         home.cluster.leader_among(&[0, 1, 2])
     });
@@ -37,7 +37,7 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     wait_for("n1 has joined with its new data directory", TIMEOUT, || {
         let status = home.cluster.status(1)?;
         let members = status["members"].as_array()?;
-        // Wait until the new n1 is a voter. If the first n1 starts again while the new one is still a learner, the
+        // Wait until the new n1 is a voter. If the original n1 restarts while the new n1 is still a learner, the
         // learner never catches up.
         let is_moved = |member: &Value| {
             member["id"] == "n1" && member["port"] != home.nodes[0].1 && member["voter"] == true
@@ -71,7 +71,7 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     wait_for_standing(&home, "n1", "voter");
 }
 
-/// Writes the members that the nodes n1 and n2 report.
+/// Sets the member list that the fake nodes n1 and n2 report.
 fn set_members(home: &TestGateway, members: &[MemberStatus]) {
     for id in ["n1", "n2"] {
         let text = serde_json::to_string(members).unwrap();

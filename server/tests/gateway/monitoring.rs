@@ -55,7 +55,7 @@ fn promtool() -> Command {
     command
 }
 
-/// Returns the value of a series, whose name is given without `wiber_gateway_`.
+/// Returns the value of the metric `wiber_gateway_<series>`.
 pub(crate) fn gateway_metric(home: &TestGateway, series: &str) -> usize {
     let (metrics, start) = (home.get("/api/metrics"), format!("wiber_gateway_{series} "));
     let value = metrics.text().lines().find_map(|line| line.strip_prefix(&start));

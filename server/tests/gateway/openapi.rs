@@ -7,8 +7,8 @@ use crate::{home::TestGateway, http::send_request, monitoring::cluster_with_traf
 /// The operations that start or end nodes, or wait for a new member.
 const DISRUPTIVE_OPERATIONS: &str = "(start|stop)_cluster|_node$|node_action|_member";
 
-/// Changes the document so that durations in milliseconds may have fractions. The real document tells clients to send
-/// whole numbers. The gateway also accepts fractions, and the test must not report that as a violation.
+/// Patches the OpenAPI document to allow fractions in millisecond durations. The real document tells clients to send
+/// whole numbers, but the gateway also accepts fractions. Without the patch, the test would report that as a violation.
 fn allow_fractions(value: &mut serde_json::Value, is_duration: bool) {
     match value {
         serde_json::Value::String(kind) if is_duration && kind == "integer" => "number".clone_into(kind),
@@ -33,7 +33,8 @@ fn allow_fractions(value: &mut serde_json::Value, is_duration: bool) {
     }
 }
 
-/// `selection` says whether to include or to exclude the [`DISRUPTIVE_OPERATIONS`] operations.
+/// Runs Schemathesis against the gateway. `selection` is the command-line option that includes or excludes the
+/// [`DISRUPTIVE_OPERATIONS`].
 fn schemathesis(home: &TestGateway, selection: &str) {
     fs::write(home.path("schemathesis.toml"), include_str!("schemathesis.toml")).unwrap();
     let mut document = home.get("/api/openapi.json").json();
@@ -178,8 +179,8 @@ fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
     }
 }
 
-/// Tags and ids must stay, because a generated client has a module for each tag and a function for each id. That the
-/// described routes exist is tested in `reach/roles.rs`, which calls each of them.
+/// Released tags and operation ids must not change, because a generated client has a module for each tag and a function
+/// for each id. `reach/roles.rs` tests that the described routes exist, by calling each of them.
 #[test]
 fn every_released_route_keeps_its_id_and_its_tag() {
     let document = TestGateway::new(1).get("/api/openapi.json").json();

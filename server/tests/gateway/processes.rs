@@ -240,7 +240,8 @@ fn a_node_behind_a_tunnel_is_shown_but_no_local_process_is_signalled() {
 
 #[test]
 fn a_change_of_the_members_ends_when_its_node_no_longer_answers() {
-    // Like a machine that has failed, the paused node keeps its connections.
+    // Suspend the node with SIGSTOP to simulate a failed machine: the node stops answering, but its connections stay
+    // open.
     let home = TestGateway::new(1);
     let node = home.start_elsewhere(0);
     wait_for("n1 is a voter", TIMEOUT, || {

@@ -1,4 +1,4 @@
-//! Tests the routes that name the jobs of a queue by their ids, with a real node.
+//! Tests, with a real node, the routes that address a queue's jobs by job id.
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
@@ -394,8 +394,8 @@ fn a_job_gets_the_trace_of_its_request_unless_it_has_its_own() {
         let headers = &call(&home, "POST /api/groups/q/workers/pull", "{}", 200)["records"][0]["headers"];
         json!([headers["traceparent"], headers["tracestate"]])
     };
-    // Retry, because the gateway copies trace headers only once it knows the cluster's log format. It learns the format
-    // of a new cluster with the next status.
+    // Retry, because the gateway copies trace headers only once it knows the cluster's log format. For a new cluster,
+    // the gateway learns the format only from a node's next status.
     wait_for("the trace arrives", TIMEOUT, || {
         (headers_of("{}") == json!(["request", "a=1,b=2"])).then_some(())
     });

@@ -1,4 +1,5 @@
-//! Tests that a worker over HTTP needs only the routes and the words of a queue, with a real node.
+//! Tests, with a real node, that a worker over HTTP can use only queue routes and queue terms, without topics or
+//! groups.
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};

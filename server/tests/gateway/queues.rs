@@ -1,4 +1,4 @@
-//! Tests queues, the states of jobs and what people do with jobs, over HTTP and WebSockets with a real node.
+//! Tests queues, job states and manual actions on jobs, over HTTP and WebSockets with a real node.
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
@@ -11,7 +11,7 @@ use crate::{
     topics::{batch, call},
 };
 
-/// Starts a node with the queue `q`, whose jobs have these keys.
+/// Starts a node with the queue `q`, and enqueues one job for each of the `keys`.
 fn with_queue(keys: &[&str]) -> TestGateway {
     let home = real_node("");
     let settings = r#"{"ack_timeout_ms":600000,"backoff_ms":[600000]}"#;
@@ -173,8 +173,8 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
             .to_string()
             .replace('\u{a0}', " ")
     };
-    // Wait until the node has evaluated the group for the first time. If records were lost before that, the node would
-    // assume that the loss happened before its own start.
+    // Wait until the node has evaluated the group for the first time. If records were lost before that first
+    // evaluation, the node would assume that they were lost before the node started.
     wait_for("no worker", TIMEOUT, || {
         home.cluster
             .get(0, "/progress")

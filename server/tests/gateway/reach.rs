@@ -52,7 +52,8 @@ fn output_of(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns whether a shell command works on this machine. If not, the test is skipped, or fails in CI.
+/// Returns whether a shell command works on this machine. If it does not, the test fails in CI and is skipped
+/// elsewhere.
 fn is_command_available(command: &str) -> bool {
     let works = Command::new("sh")
         .args(["-c", command])

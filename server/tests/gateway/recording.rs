@@ -1,4 +1,4 @@
-//! Tests `GET /api/recording`. `reach/contents.rs` tests that a file holds no part of a message.
+//! Tests `GET /api/recording`. `reach/contents.rs` tests that a recording file contains no message contents.
 
 use wiber_api::{
     recording::{Cursor, Frame, MarkKind, MomentKind, Recording},
@@ -19,7 +19,8 @@ fn save(home: &TestGateway, query: &str) -> Recording {
     Recording::open(answer.body).unwrap()
 }
 
-/// Adds each view of the live feed to `views`, until a node other than `old` leads. Returns that node.
+/// Appends each view from the live feed to `views`, until a node other than `old` is the leader. Returns the new
+/// leader.
 fn watch(socket: &mut Socket, views: &mut Vec<ClusterView>, old: &str) -> String {
     wait_for("a new leader", TIMEOUT, || {
         let mut view = views.last().cloned().unwrap_or_default();

@@ -251,8 +251,8 @@ fn the_limit_of_topics_is_named() {
     assert_eq!(more, json!({"max": 1}));
 }
 
-/// One node is stopped, and the other has no majority. The error must name the missing majority first, because it
-/// explains more.
+/// One node is stopped, and the other node has no majority. The error must mention the missing majority first, because
+/// that is the more useful explanation.
 #[test]
 fn without_a_majority_the_error_names_the_reason_of_the_running_node() {
     let home = TestGateway::new(2);

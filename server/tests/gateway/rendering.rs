@@ -4,8 +4,8 @@ use std::thread;
 
 use crate::home::TestGateway;
 
-/// Regression test: a title that was read late used the reactive signals of another request. The title was then wrong,
-/// or the request ended without an answer.
+/// Regression test: a page title that was evaluated late used the reactive signals of another request. The title was
+/// then wrong, or the request ended without an answer.
 #[test]
 fn concurrent_pages_each_get_their_own_title() {
     let home = &TestGateway::new(1);

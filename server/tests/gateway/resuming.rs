@@ -37,7 +37,7 @@ fn first_frame(home: &TestGateway, path: &str) -> Value {
     next_frame(&mut Socket::open(home.port, path))
 }
 
-/// Returns the parameters that resume at the position of a frame `connected`.
+/// Returns the query parameters for resuming at the position in the given `connected` frame.
 fn resume_parameters(connected: &Value) -> String {
     let cluster = connected["cluster"].as_str().unwrap();
     format!(

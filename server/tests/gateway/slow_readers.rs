@@ -50,7 +50,7 @@ fn every_kind_of_answer_ends_when_nobody_reads_it_but_a_slow_reader_and_a_busy_w
     );
     let mut slow = get(&home, "events/t?start=true");
     let timed_out = || gateway_metric(&home, r#"slow_clients_total{cause="timeout"}"#);
-    // The reader takes 400 KB a second, for more than two timeouts.
+    // Read at 400 KB a second, for more than twice the send timeout.
     for _ in 0..28 {
         slow.read_exact(&mut vec![0; 100_000]).unwrap();
         std::thread::sleep(Duration::from_millis(250));

@@ -11,7 +11,8 @@ use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::http::{connect, split_head};
 
-/// The example from RFC 6455: a `Sec-WebSocket-Key`, and the `Sec-WebSocket-Accept` with which the server must answer.
+/// The example from RFC 6455: a `Sec-WebSocket-Key`, and the matching `Sec-WebSocket-Accept` that the server must send
+/// back.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const ACCEPT: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
@@ -88,7 +89,8 @@ impl Socket {
         }
     }
 
-    /// Returns the next text without its last keys `cluster` and `log_index`, which differ from run to run.
+    /// Returns the next text frame without its trailing keys `cluster` and `log_index`, because their values differ
+    /// from run to run.
     pub(crate) fn greeting(&mut self) -> String {
         let text = self.text();
         let (before, _) = text.split_once(r#","cluster":""#).expect(&text);
@@ -99,7 +101,7 @@ impl Socket {
         serde_json::from_str(&self.text()).unwrap()
     }
 
-    /// Returns the next frame for which `holds` returns true. Skips the frames before it.
+    /// Skips frames until `holds` returns true for a frame, and returns that frame.
     pub(crate) fn json_where(&mut self, holds: impl Fn(&Value) -> bool) -> Value {
         loop {
             let frame = self.json();

@@ -1,4 +1,5 @@
-//! Tests the routes for steps, signals and children, and that sleepers raise no alarm, with a real node.
+//! Tests the routes for steps, signals and children, with a real node. Also tests that sleeping jobs are not reported
+//! as a problem.
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};

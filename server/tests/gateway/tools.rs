@@ -1,8 +1,9 @@
-//! Runs the programs of other projects that check the gateway.
+//! Runs third-party programs that check the gateway.
 
 use std::process::{Command, Stdio};
 
-/// Returns whether `program` is on `PATH`. If it is not, fails in CI, and elsewhere says that the test is skipped.
+/// Returns whether `program` is on `PATH`. If the program is missing, panics in CI. Outside CI, prints that the test is
+/// skipped.
 pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());

@@ -89,7 +89,8 @@ fn refusals_have_their_status_and_code_and_change_nothing() {
 fn pages_go_backwards_over_gaps() {
     let home = real_node("");
     call(&home, "PUT t", r#"{"keep_per_key":1}"#, 200);
-    // Each record with the key is replaced by the next one. A node selects a large page in several steps.
+    // Each record with the key `k` is replaced by the next record with that key, which leaves gaps in the offsets. The
+    // topic is large, so that the node needs several steps to fill a large page.
     let has_key = |offset: &u64| offset % 7 < 3;
     for first in [1, 1_001, 2_001] {
         let message = |offset| json!({"topic": "t", "key": has_key(&offset).then_some("k")});

@@ -16,7 +16,7 @@ use crate::{
     topics::{batch, call},
 };
 
-/// With this limit, 104 clients can wait, and 8 of them get their own connection to a node.
+/// With this limit of open files, 104 clients can wait, and 8 of them get their own connection to a node.
 const OPEN_FILES: usize = 256;
 const CLIENTS_PER_KIND: usize = 26;
 
@@ -137,7 +137,7 @@ fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_at
             1
         );
     }
-    // Pull again after a 503, which a pull gets if there is no majority for five seconds.
+    // Pull again after a 503. A pull gets that status if the cluster has no majority for five seconds.
     let mut answer = read_answer(&mut pull, "a pull");
     if answer.status == 503 {
         answer = home.post("/api/groups/jobs/g/pull", r#"{"wait_ms":20000}"#);
@@ -164,7 +164,7 @@ fn a_connection_is_refused_only_if_all_others_are_in_a_request() {
     let mut refused = wait_for("a refusal", TIMEOUT, || {
         uploads.extend((0..20).map(|_| {
             let mut upload = connect(home.port);
-            // An error means that this connection was refused.
+            // Ignore a write error. It only means that the gateway refused this connection.
             let _ =
                 upload.write_all(b"POST /api/batch HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n");
             upload

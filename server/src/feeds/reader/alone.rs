@@ -1,5 +1,5 @@
-//! A reader with its own subscription instead of a shared feed. The reader of a pattern works this way until it reaches the
-//! end of the log.
+//! A reader that has its own subscription instead of a shared feed. A reader of a pattern uses its own subscription
+//! until it reaches the end of the log.
 
 use std::{
     sync::Arc,
@@ -25,8 +25,8 @@ pub(super) struct UnsharedReader {
     place: Option<(Arc<str>, u64)>,
     /// Whether the reader may start a feed. A feed reads at full speed, so it must not begin far from the end.
     is_near_end: bool,
-    /// A record that was published after this time counts as near the log's end. A wrong clock only affects when the reader
-    /// switches to a shared feed.
+    /// The time when this reader was created. A record published since then counts as near the log's end. If the clock
+    /// is wrong, the reader only switches to a shared feed earlier or later.
     began_us: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Loads records for a single reader, once the memory budget of the clients' connections has enough free.
+//! Loads records for a single reader. Each load waits for free space in the memory budget of the client connections.
 
 use std::{
     ops::Range,
@@ -16,7 +16,8 @@ use crate::{
 };
 
 const PAGE_BYTES: usize = 128 << 10;
-/// The size of a page while memory is scarce. A feed's record up to this size needs no reservation in the budget.
+/// The size of a page while memory is scarce. Also, a reader can copy a record of up to this size from a feed without
+/// reserving memory.
 pub(super) const SMALL_PAGE_BYTES: usize = 4 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -76,8 +77,9 @@ async fn acquire_when_drained<F: Future>(connection: &Connection, acquire: impl 
 pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64>) -> PageResult {
     let turn = acquire_when_drained(&wanted.connection, || wanted.connection.acquire_catch_up_permit()).await;
     let mut reason = String::new();
-    // Try a local read first, which needs no majority. It finds nothing if the answering node lags behind the feed's
-    // node. Then fall back to a strong read, which waits for that node or uses another one.
+    // Try a local read first, because it needs no majority. A local read finds nothing if the answering node lags
+    // behind the feed's node. In that case, fall back to a strong read, which waits for the lagging node or uses
+    // another node.
     for consistency in [Consistency::Local, Consistency::Strong] {
         match Box::pin(read_once(&wanted, &feed, &offsets, consistency)).await {
             Ok(Some(paged)) => return paged,
@@ -93,7 +95,8 @@ pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64
     PageResult::Failed(reason)
 }
 
-/// Returns `None` if the node is behind, or has another topic of this name.
+/// Reads one page with the given `consistency`. Returns `None` if the answering node lags, or if its topic of this name
+/// is not the feed's topic.
 async fn read_once(
     wanted: &ReaderSpec,
     feed: &Feed,
@@ -122,7 +125,8 @@ async fn read_once(
         }
         other => other?,
     };
-    // If a node does not report the topic's origin, it uses a log format in which offsets never restart.
+    // A node that reports no origin for the topic uses an older log format. Offsets never restart in that format, so
+    // assume that it is the same topic.
     let is_same_topic =
         source.is_none_or(|(cluster, origin)| feed.incarnation().matches_node(&cluster, origin));
     let next = found.next_offset.min(offsets.end);

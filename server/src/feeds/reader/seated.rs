@@ -22,8 +22,8 @@ use crate::feeds::{
     feed::{EndReason, FeedCursor, NextStep},
 };
 
-/// A reader that is more than this many records behind gets a lag notice, at most once per `LAG_INTERVAL`. Nodes do the
-/// same.
+/// A reader that is more than this many records behind gets a lag notice, at most once per `LAG_INTERVAL`. Nodes send
+/// their lag notices by the same rule.
 const LAG_RECORDS: u64 = 4_096;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,7 +53,7 @@ impl FeedReader {
         }
     }
 
-    /// Returns the next event, or why the reader must leave.
+    /// Returns the next event, or the reason why the reader must leave the feed.
     pub(super) fn poll_next(
         &mut self,
         wanted: &ReaderSpec,

@@ -1,4 +1,4 @@
-//! Which records a reader wants, and which feed can have them.
+//! Describes the records that a reader wants, and the shared feed that can supply them.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, header};
 
 use crate::reach::{ReachOptions, SESSION_LIFETIME};
 
-/// The cookie in which a browser keeps its session.
+/// The browser's session cookie.
 pub(super) struct Cookie {
     pub(super) name: String,
     attributes: String,
@@ -12,8 +12,8 @@ pub(super) struct Cookie {
 
 impl Cookie {
     /// `port` is the port in the browser's address bar. It becomes part of the cookie's name, because browsers share
-    /// cookies among all ports of a host. Two gateways on one host then never overwrite each other's cookie: either its
-    /// name or its path differs.
+    /// cookies among all ports of a host. The cookies of two gateways on one host then differ in name or in path, so
+    /// they never overwrite each other.
     pub(super) fn new(reach: &ReachOptions, port: Option<u16>) -> Self {
         let scheme = reach
             .public_url

@@ -1,4 +1,4 @@
-//! The reasons for which the access control refuses a request.
+//! The reasons why the access control refuses a request.
 
 use axum::http::{HeaderName, StatusCode};
 use wiber_api::role::UserRole;

@@ -25,7 +25,7 @@ pub(super) struct Login<'a> {
     pub(super) cookie: Cookie,
     /// The sessions or tokens in the request.
     pub(super) sent: Vec<String>,
-    /// The role with which the browser is already logged in.
+    /// The browser's current role, if it is already logged in.
     pub(super) role: Option<UserRole>,
 }
 
@@ -76,7 +76,8 @@ impl Login<'_> {
         self.redirect("/", self.cookie.delete())
     }
 
-    /// Shows the login page instead of the requested one. A first visit without a token is not shown as an error.
+    /// Shows the login page instead of the requested page. On a first visit without a token, the login page shows no
+    /// error message.
     pub(super) fn refuse(&self, request: &Request, denied: &Denied) -> Response {
         let problem = if token_of_link(request.uri()).is_some() {
             Some(&Denied::InvalidToken)
@@ -110,7 +111,7 @@ impl Login<'_> {
     /// Ends the browser's session. If `token` is valid, starts a new session and returns its `Set-Cookie` value.
     pub(super) async fn change_session(&self, token: &str) -> Option<String> {
         let (keyring, sent, token) = (self.access.keyring.clone(), self.sent.clone(), token.to_owned());
-        // The task fails only at a shutdown.
+        // The blocking task fails only during a shutdown.
         let session = tokio::task::spawn_blocking(move || keyring.change_session(&sent, &token))
             .await
             .ok()??;

@@ -26,7 +26,7 @@ static STYLE: LazyLock<String> = LazyLock::new(|| {
 /// The content of the login page.
 pub(super) struct LoginPage<'a> {
     pub(super) prefix: &'a str,
-    /// The role with which the browser is already logged in.
+    /// The browser's current role, if it is already logged in.
     pub(super) role: Option<UserRole>,
     /// Why the request was refused.
     pub(super) problem: Option<&'a str>,

@@ -1,4 +1,5 @@
-//! Lets the pages of `--allow-origin` read answers (CORS, in the Fetch Standard). They never get to use the cookie.
+//! Adds CORS headers (see the Fetch Standard), so that pages from the origins in `--allow-origin` can read the answers.
+//! These pages can never authenticate with the session cookie.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The [`ClusterService`] that pages and server functions get. It refuses what the user's role does not permit.
+//! The [`ClusterService`] for pages and server functions. It refuses each call that the user's role does not permit.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use wiber_protocol::status::{ClockFault, InjectedFault};
 use super::require_role;
 use crate::{faults, members, own_cluster::OwnCluster, reach::Grant, request::GatewayState};
 
-/// Gives the app its service, restricted to the role of the current request. Also gives it the role of the user's token.
+/// Puts a `ClusterService` into the Leptos context, restricted to the role of the current request. If the request has a
+/// token, also puts the token's role into the context.
 pub(in crate::http) fn provide_service(gateway: &GatewayState) {
     let extensions = use_context::<Parts>()
         .map(|parts| parts.extensions)

@@ -22,7 +22,7 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 
-/// The headers with which proxies name their client. Their values are never trusted.
+/// The headers that proxies use to report the client's address. Their values are never trusted.
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The properties of a request and of the gateway that decide where the request comes from.
@@ -44,7 +44,8 @@ pub(super) struct RequestSource<'a> {
 pub(super) enum RequestOrigin {
     /// From this machine, directly or through a forwarded port. Needs no token.
     Local,
-    /// From this machine, but to this other host name. Needs a token, because it may be DNS rebinding.
+    /// From this machine, but addressed to the given host name, which is not a loopback name. Needs a token, because
+    /// the request could be a DNS rebinding attack.
     ForeignHost(String),
     /// From another machine or through a proxy. Needs a token.
     Remote,
@@ -108,7 +109,7 @@ impl RequestSource<'_> {
         split_port(host).ok_or_else(|| Denied::InvalidHost(host.to_owned()))
     }
 
-    /// Returns whether `origin` matches the public URL, or the address to which the request was sent.
+    /// Returns whether `origin` matches the public URL, or the request's own `host` and `host_port`.
     fn is_own_origin(&self, origin: &str, host: &str, host_port: Option<u16>) -> bool {
         if let Some(url) = self.public_url {
             if origin == url.origin().ascii_serialization() {
@@ -129,7 +130,7 @@ impl RequestSource<'_> {
         let default_port = if self.own_scheme == "https" { 443 } else { 80 };
         let port = port.unwrap_or(default_port);
         let is_same = name.eq_ignore_ascii_case(host) && port == host_port.unwrap_or(default_port);
-        // On the gateway's own port, all loopback names mean the gateway.
+        // On the gateway's own port, treat all loopback names as equal, for example `localhost` and `127.0.0.1`.
         let is_own_port = port == self.own_port && host_port.is_none_or(|host_port| host_port == port);
         is_same || (is_own_port && is_loopback_name(name) && is_loopback_name(host))
     }
@@ -153,7 +154,7 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option
     text.map_err(|_| Denied::BinaryHeader(name.clone()))
 }
 
-/// Returns whether `name` means the client's own machine, whatever DNS says.
+/// Returns whether `name` always refers to the client's own machine, regardless of DNS.
 fn is_loopback_name(name: &str) -> bool {
     name.eq_ignore_ascii_case("localhost")
         || ip_address(name).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified())

@@ -1,5 +1,5 @@
-//! A ticket lets a page without a token read one topic or pattern, on an event stream or a WebSocket. The ticket is signed
-//! with the token of the role that created it, so replacing that token revokes the ticket.
+//! A ticket lets a page without a token read one topic or pattern, on an event stream or a WebSocket. The ticket is
+//! signed with the token of its creator's role. Replacing that token therefore revokes the ticket.
 
 use std::{
     sync::Arc,
@@ -27,8 +27,8 @@ use crate::{
 
 const LIFETIME: Duration = Duration::from_hours(1);
 
-/// The parameters that a request with a ticket may have. None of them joins a consumer group. Only group members can
-/// send commands, so a ticket stays read-only.
+/// The only query parameters that are allowed together with a ticket. None of them joins a consumer group. Only group
+/// members can send commands, so a ticket stays read-only.
 const TICKET_PARAMETERS: [&str; 12] = [
     "ticket",
     "from",
@@ -140,7 +140,8 @@ async fn make(
     }))
 }
 
-/// Returns what the ticket of a request permits, or `None` if the request has no ticket or its route takes none.
+/// Verifies the request's ticket, and returns the rights that it grants. Returns `None` if the request has no ticket,
+/// or if its route does not accept tickets.
 pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Result<Grant, Denied>> {
     request
         .extensions()

@@ -1,5 +1,5 @@
-//! Counts the errors of all retrying and dead jobs of a group. The count must read every such job, so it runs in a
-//! background task, and requests share its result.
+//! Counts the errors of all retrying and dead jobs of a group. Counting reads each of these jobs, so it runs in a
+//! background task, and all requests share the result.
 
 use std::{
     cmp::Reverse,
@@ -29,7 +29,8 @@ const MAX_KINDS: usize = 10_000;
 const MAX_LISTED_KINDS: usize = 50;
 /// How long a result is cached, as a multiple of the time that counting the errors took.
 const REUSE_FACTOR: u32 = 10;
-/// A request waits this long for a new count. Then it gets the previous result, or the partial result of the first count.
+/// A request waits this long for a new count to finish. After that, it returns the previous count. If there is none, it
+/// returns the partial result so far.
 const COUNT_WAIT_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Default)]
@@ -109,7 +110,8 @@ impl Tallies {
         let counting = async {
             for state in [JobState::Retrying, JobState::Dead] {
                 let mut next = Some(0);
-                // Stop if the tally was evicted from the cache. This task then holds its only sender.
+                // Stop if the tally was evicted from the cache. After an eviction, this task holds the only sender, so
+                // `sender_count` is 1.
                 while let Some(after) = next.filter(|_| tally.sender_count() > 1) {
                     let _turn = self.turns.acquire().await;
                     let list = group.jobs(query_of(state, after)).await?;
@@ -141,13 +143,13 @@ impl Tallies {
 
 #[derive(Default)]
 struct ErrorKindCounter {
-    /// Each kind with the pieces of its text.
+    /// The error kinds by name. Each also has its error text, split by `pieces`.
     by_name: HashMap<String, (ErrorKind, Vec<String>)>,
     counted: u64,
 }
 
 impl ErrorKindCounter {
-    /// The jobs of each state must come in the order of their list.
+    /// Counts the error of `job`. Within each state, add the jobs in the order of the node's list.
     fn add(&mut self, job: &ListedJob) {
         let (name, line) = (kind(job), cause(job));
         self.counted += 1;

@@ -21,10 +21,11 @@ use crate::http::{
 use crate::request::require_utf8;
 use crate::request::{ApiError, FromParams as _};
 
-/// Refuses a key that the REST route acts on but the function would ignore.
+/// Refuses a request that has a parameter which only the REST route supports. The server function would silently ignore
+/// that parameter.
 ///
-/// Also sets `Accept: application/json` unless the request is a page's form. Leptos redirects every client that accepts
-/// HTML, and a script must not get that redirect.
+/// Also sets `Accept: application/json` unless the request comes from a page's form. Leptos redirects every client that
+/// accepts HTML, and a script must not be redirected.
 pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Response, ApiError> {
     let Some(name) = request.uri().path().strip_prefix("/api/fn/") else {
         return Ok(next.run(request).await);

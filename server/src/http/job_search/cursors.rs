@@ -1,4 +1,5 @@
-//! Keeps paused searches under random names. A kept search never changes, so a request can be repeated.
+//! Stores paused searches under random names. A stored search never changes, so a client can repeat a request with the
+//! same cursor.
 
 use std::collections::VecDeque;
 

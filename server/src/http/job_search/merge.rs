@@ -1,8 +1,8 @@
 //! Merges the searches of many queues by time, without I/O.
 //!
-//! Each queue has a *front*: the time of its newest match that is not returned yet. Without such a match, the front is the
-//! time that the queue's search has reached. Only the queue with the newest front advances: it adds its match to the answer,
-//! or searches another step. So a job is returned only when no queue can have a newer match.
+//! Each queue has a *front*: the time of its newest match that has not been returned yet. If no match is waiting, the
+//! front is the time that the queue's search has reached. Only the queue with the newest front advances: it adds its
+//! match to the answer, or searches another step. So a job is returned only when no queue can have a newer match.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +24,7 @@ const UNSTARTED_FRONT: i64 = i64::MAX;
 #[derive(Clone, Default)]
 pub(super) struct MergedSearch {
     pub(super) filter: JobFilter,
-    /// The queues that may have further matches, by their fronts and names.
+    /// The queues that can still yield matches, keyed by `(front, queue name)`.
     open: BTreeMap<(i64, String), QueueSearch>,
     /// The totals of the queues that are no longer in `open`.
     closed: JobSearch,
@@ -32,14 +32,16 @@ pub(super) struct MergedSearch {
 
 #[derive(Clone, Default)]
 struct QueueSearch {
-    /// `None` before the first step and after the last one.
+    /// The cursor for the queue's next step. `None` before the first step and after the last step.
     next: Option<String>,
-    /// The matches that are not returned yet. The `looked` of each place is counted from the queue's newest job.
+    /// The matches that have not been returned yet. Here, `looked` of each `ScanPlace` counts from the queue's newest
+    /// job, not from the start of a step.
     matches: VecDeque<(ScanPlace, JobRecord)>,
     reached_ms: i64,
     looked: u64,
     stored: u64,
-    /// The serial of the job that was returned as an exact match of the id.
+    /// The serial of the job whose id equals the search text. That job was already returned, so it is left out of
+    /// `matches`.
     exact: Option<u64>,
 }
 
@@ -78,7 +80,8 @@ impl MergedSearch {
         ))
     }
 
-    /// Takes the result of the [next step](Self::next_step).
+    /// Adds `page`, the result of the [next step](Self::next_step), to the search of its queue. A job whose id equals
+    /// the search text goes straight into `answer`.
     pub(super) fn add(&mut self, page: JobPage, answer: &mut JobSearch) {
         let Some(((front_ms, queue), mut source)) = self.open.pop_last() else {
             return;
@@ -113,7 +116,8 @@ impl MergedSearch {
         self.put_back(queue, source);
     }
 
-    /// Stops searching the queue of the next step. If `reason` is given, the answers list the queue as not searched.
+    /// Stops searching the queue that `next_step` has chosen. If `reason` is given, the answers list the queue as not
+    /// searched.
     pub(super) fn skip(&mut self, reason: Option<&str>) {
         let Some(((_, queue), source)) = self.open.pop_last() else {
             return;

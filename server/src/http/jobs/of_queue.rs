@@ -1,4 +1,5 @@
-//! The routes of a queue's worker. Each calls the route of the queue's consumer group, and answers in terms of jobs.
+//! The routes for a queue's workers. Each route calls the matching route of the queue's consumer group, and rewords the
+//! answer in terms of jobs.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -142,7 +143,7 @@ struct AnsweredJob {
     messages: Option<Vec<StoredResult>>,
 }
 
-/// Awaits the handler of a group's route, and words its reply for a queue.
+/// Awaits the handler of a group's route, and converts its `Changed` into an `AnsweredJob`.
 async fn job_answer(
     handler: impl Future<Output = Result<Json<Changed>, ApiError>>,
 ) -> Result<Json<AnsweredJob>, ApiError> {

@@ -62,8 +62,8 @@ fn node_problems(node: &NodeView) -> Vec<String> {
     texts
 }
 
-/// Applies bidirectional-text isolation to each word of a node's sentence. This isolates the names in it, because a
-/// name has no spaces.
+/// Wraps each word of a node's sentence in Unicode bidi isolates. Names contain no spaces, so each name in the sentence
+/// is isolated as a whole.
 fn isolated_words(sentence: &str) -> String {
     sentence
         .split(' ')
@@ -87,7 +87,7 @@ fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
     Some((first, text))
 }
 
-/// Returns the size of the node's disk and a sentence, if that disk is filling.
+/// If the node's disk is filling up but not yet full, returns the disk's size in bytes and a warning text.
 fn filling_disk(node: &NodeView) -> Option<(u64, String)> {
     let status = node
         .status
@@ -151,8 +151,8 @@ async fn scan_topic_problems(reports: Reports) -> Result<Attention, ApiError> {
 /// Returns the current problems of the topics and groups. Falls back to the last known problems.
 async fn latest_topic_problems(reports: Reports, is_out: bool) -> Attention {
     let last = reports.last_attention.lock().clone();
-    // Keep the last result during an outage. No group makes progress then, and a node would report that as a problem of
-    // each group.
+    // During an outage, keep the last result instead of scanning again. No group makes progress in an outage, so a new
+    // scan would report a problem for every group.
     if !(is_out && last.is_some()) && reports.gateway.cluster.view().nodes.iter().any(|node| node.live) {
         // Scan in a separate task, which keeps running after the timeout below. The next request then finds the result
         // of a slow scan.

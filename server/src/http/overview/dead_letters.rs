@@ -22,14 +22,14 @@ use crate::{
 
 /// Maximum number of listed dead letters of a group.
 const MAX_LISTED: u64 = 100;
-/// One list takes at most this many reads.
+/// Maximum number of reads for building one list.
 const MAX_READS: usize = 5;
 const PREVIEW_CHARS: usize = 160;
-/// Fewer dead letters are listed if they are larger than this together.
+/// Maximum total size of the dead letters that are read. If the letters are larger, fewer of them are listed.
 const MAX_READ_BYTES: usize = 1 << 20;
 /// A list is read again after this time, or when the group has a new dead letter.
 const CACHE_LIFETIME: Duration = Duration::from_secs(10);
-/// After this time, a report goes out without the dead letters.
+/// Timeout for reading the dead letters. After the timeout, the report is sent without them.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The headers that a node adds to a dead letter.
 const ADDED_HEADERS: [&str; 7] = [
@@ -118,8 +118,8 @@ async fn read_open(
     Ok(letters)
 }
 
-/// Returns `None` for a record that is not a dead letter of `group`. The `reason` is restricted to fixed values, because
-/// anybody may publish to a dead-letter topic and every role sees the reason.
+/// Describes a dead letter. Returns `None` if `record` is not a dead letter of `group`. Only fixed values are allowed
+/// as `reason`: every role sees the reason, and anybody can publish arbitrary text to a dead-letter topic.
 fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
     let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {

@@ -19,7 +19,7 @@ use crate::{
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
-/// How long a node may take for a report. Then the next node is asked.
+/// Timeout for one node's report. After the timeout, the gateway asks the next node.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(JsonSchema)]

@@ -108,8 +108,8 @@ pub(super) async fn schedules(
                 .page(after.as_deref(), LISTED_SCHEDULES)
                 .await
             {
-                // A topic that is not a queue has no such schedules. This is no error, because the page of any group
-                // asks for them.
+                // If the topic is not a queue, return an empty list instead of an error. The page of every group asks
+                // for queue schedules, even for a plain topic.
                 Err(ScheduleError::NoSuchQueue) => Ok(SchedulePage::default()),
                 page => Ok(page?),
             };

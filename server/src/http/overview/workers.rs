@@ -1,4 +1,4 @@
-//! The routes for the queues' workers, and for the figures of each name of job.
+//! The routes for the queues' workers, and for the statistics per job name.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,8 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
-/// The slowdowns are cached for this time per job name. At the cluster's limit of names, the total is about ten seconds.
+/// The slowdowns are cached for this time multiplied by the number of job names. That is about ten seconds at the
+/// cluster's limit of names.
 const CACHE_MS_PER_NAME: u64 = 30;
 
 #[derive(JsonSchema)]

@@ -234,8 +234,8 @@ async fn steer(
         || filter.name.is_some()
         || filter.state.is_some()
         || filter.since_ms.is_some();
-    // Require either a filter or `all`, but not both. `until_ms` may stand alone as a filter, or be combined with
-    // `all`.
+    // Require either a filter or `all`, but not both. The exception is `until_ms`: it is valid both alone and together
+    // with `all`.
     if all == selects && (all || filter.until_ms.is_none()) {
         return Err(ApiError::invalid(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,

@@ -1,8 +1,8 @@
-//! The routes from which the page of a job reads. Except for downloads, the size of an answer does not grow with the job's
-//! data.
+//! The routes that supply the data for a job's dashboard page. Except for downloads, the size of an answer does not
+//! grow with the job's data.
 //!
-//! The job is named in the query, because a browser would remove an id such as `..` from a path. A step is named by its
-//! number, because the role `look` does not get its name.
+//! The job's id is passed in the query, because a browser would remove an id such as `..` from a path. A step is
+//! identified by its number, because the role `look` does not see step names.
 
 use std::sync::Arc;
 
@@ -152,7 +152,8 @@ impl JobLookup {
         fail_fast_on_outage(&self.gateway, async { job.outline().await.map_err(queue_error) }).await
     }
 
-    /// Returns a handle with both id and serial, and the step that the request names.
+    /// Looks up the requested job. Returns a handle that is bound to the job's id and serial, and the requested step,
+    /// if any.
     async fn find(&self) -> Result<(JobHandle, Option<JobStep>), ApiError> {
         let found = self.outline_of(&self.job).await?.ok_or_else(no_job)?;
         let job = self
@@ -198,7 +199,7 @@ impl JobLookup {
                 (job.key, job.text) = (found.key, found.text.map(preview));
             }
         }
-        // The join keeps the final state that it recorded for the child, even if the child was retried later.
+        // If the join has recorded a final state for the child, show that state, even if the child was retried later.
         if child.state.has_ended() || job.serial.is_none() {
             job.state = child.state;
         }
@@ -319,8 +320,9 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
-        // Each state has its own page, and the pages end at different positions. Drop the children beyond the earliest
-        // of these ends, because children of another state may be missing there.
+        // Each state is read as a separate page, and the pages end at different positions. `next` is the earliest of
+        // these ends. Drop the children from `next` on, because children in another state could be missing between
+        // them.
         found.retain(|child| next.is_none_or(|next| child.position < next));
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);

@@ -1,4 +1,5 @@
-//! The routes with which a handler writes steps, waits, joins and progress under its receipt, and the route for signals.
+//! The routes that a job handler calls with its receipt to write steps, waits, joins and progress. Also the route for
+//! signals.
 
 use std::{sync::Arc, time::Duration};
 

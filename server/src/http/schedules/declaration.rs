@@ -1,4 +1,5 @@
-//! The bodies that declare a schedule. They differ in one key: the topic, or the name of a queue's jobs.
+//! The request bodies that declare a schedule. The two kinds differ in one key: `ForTopic` names the topic, and
+//! `ForQueue` names the jobs that the schedule enqueues.
 
 use std::collections::BTreeMap;
 

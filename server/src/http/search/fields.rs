@@ -1,4 +1,4 @@
-//! Picks fields out of JSON bodies, for columns and conditions. Numbers stay as they were published.
+//! Extracts fields from JSON bodies, for columns and conditions. Numbers keep the exact text that was published.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Visits the records in a range of offsets, from either end, within a budget of bytes and time.
 //!
-//! Nodes only read forwards. A backward scan therefore reads spans of offsets that end at its cursor. The span grows
-//! while the answers are small, and a binary search crosses runs of deleted offsets.
+//! Nodes only read forwards. A backward scan therefore reads one *span* at a time: a range of offsets that ends at the
+//! scan's cursor. The span grows while the node's answers are small. A binary search skips runs of deleted offsets.
 
 use std::{ops::Range, time::Duration};
 
@@ -44,7 +44,8 @@ pub(super) type Chunk = (Vec<RecordDetails>, u64);
 type ScanResult = (Vec<Preview>, Range<u64>);
 
 pub(super) trait Source {
-    /// Reads up to `limit` records and [`READ_BYTES`] from the offset `from` on. A larger record comes alone.
+    /// Reads up to `limit` records and up to [`READ_BYTES`], starting at the offset `from`. A record that is larger
+    /// than `READ_BYTES` is returned on its own.
     fn read(&self, from: u64, limit: u64) -> impl Future<Output = Result<Chunk, ReadError>> + Send;
 }
 
@@ -52,7 +53,7 @@ pub(super) struct Scan<S> {
     fields: Fields,
     source: S,
     needle: Needle,
-    /// The number of further matches that the answer may have.
+    /// How many more matches fit into the answer.
     wanted: u64,
     left: Budget,
     deadline: Instant,
@@ -136,7 +137,8 @@ impl<S: Source> Scan<S> {
         Ok((records, next))
     }
 
-    /// Keeps the matches. If the answer becomes full, stops and returns the offset of its last record.
+    /// Adds the matching records to the answer. If the answer becomes full, stops and returns the offset of the last
+    /// added record.
     fn collect_matches<'a>(&mut self, records: impl Iterator<Item = &'a RecordDetails>) -> Option<u64> {
         for preview in records.filter_map(|record| self.fields.preview(record, &self.needle)) {
             let offset = preview.offset;

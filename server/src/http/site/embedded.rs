@@ -52,7 +52,8 @@ fn file_response(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
     }
 }
 
-/// Returns the content of a file. It is unpacked once, for the first client that takes no compressed form.
+/// Returns the uncompressed content of a file. The file is decompressed only once, when the first client that accepts
+/// no compression requests it.
 fn uncompressed_content(file: &EmbeddedFile) -> &'static [u8] {
     static UNPACKED: LazyLock<Vec<OnceLock<Vec<u8>>>> = LazyLock::new(|| vec![OnceLock::new(); FILES.len()]);
     let unpack = || {

@@ -16,7 +16,7 @@ use crate::{
     trace::TracedMessage,
 };
 
-/// How many of the newest traced messages are tried. Some may be deleted already.
+/// Maximum number of traced messages to try, newest first. More than one is tried, because some can already be deleted.
 const MAX_ATTEMPTS: usize = 5;
 const EXCERPT_CHARS: usize = 28;
 
@@ -59,8 +59,8 @@ pub(super) async fn follow(
         let message = match read(&gateway, topic, offset, role).await {
             Ok(Some(message)) => message,
             Err(error) if is_named || error.status() != StatusCode::FORBIDDEN => return Err(error),
-            // Try the next message if this one is gone or forbidden. The gateway's login may be allowed to read only
-            // some topics.
+            // Try the next message if this message is deleted or access is denied. The gateway's login might be
+            // restricted to some topics.
             Ok(None) | Err(_) => continue,
         };
         let subject = TracedMessage {
@@ -80,7 +80,7 @@ pub(super) async fn follow(
     Ok(Json(MessageTrace::default()))
 }
 
-/// Reads from a single node, so that a message can be followed without a majority, too.
+/// Reads the record with a local read, so that following a message also works without a majority.
 async fn read(
     gateway: &GatewayState,
     topic: String,

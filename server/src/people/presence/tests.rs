@@ -14,7 +14,7 @@ fn socket_identity(client: u32) -> Arc<SocketIdentity> {
     })
 }
 
-/// Lets each gateway send one frame, of which each gateway receives `copies`.
+/// Lets each gateway send one frame. `copies` decides how many copies of that frame each gateway receives.
 fn exchange(all: &mut [Presence], now: Instant, mut copies: impl FnMut() -> u32) {
     for from in 0..all.len() {
         all[from].forget_silent(now);

@@ -1,7 +1,8 @@
-//! Reads JSON with a text that was cut inside a character: invalid UTF-8, or half a surrogate pair as JavaScript writes it.
+//! Reads JSON that contains a string which was cut in the middle of a character. The cut leaves invalid UTF-8 or, in
+//! JavaScript, half a surrogate pair.
 //!
-//! Workers truncate their error texts in this way, and a refused nack would lose its delay. So a broken error text is
-//! repaired. Any other broken value is refused, because a message must be stored as it was sent.
+//! This happens when workers truncate their error texts. Refusing such a nack would lose its delay, so a broken `error`
+//! value is repaired. Any other broken value is refused, because a message must be stored exactly as it was sent.
 
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>
     })
 }
 
-/// Puts `mark` in the place of each broken character.
+/// Replaces each broken character with `mark`.
 fn replace_broken_characters(json: &[u8], mark: char) -> String {
     let mut out = String::with_capacity(json.len());
     for chunk in json.utf8_chunks() {

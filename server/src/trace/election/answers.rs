@@ -40,7 +40,7 @@ impl VoteAnswer {
         }
     }
 
-    /// Returns the sentence and the explanation for the voters of `rpcs`, which all gave this answer.
+    /// Returns the step's sentence and its explanation. All voters in `rpcs` gave the answer `self`.
     pub(super) fn describe(
         self,
         facts: &ElectionFacts<'_>,

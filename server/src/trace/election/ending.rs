@@ -11,7 +11,7 @@ use super::{
     facts::{Cause, ElectionFacts},
 };
 
-/// Returns the final steps of an election. `voted_us` is the time of the last step so far.
+/// Returns the final steps of an election. `voted_us` is the time of the latest preceding step.
 pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<StepDraft> {
     let Some(winner) = facts.winner else {
         return vec![undecided_step(facts, voted_us)];
@@ -119,7 +119,8 @@ fn undecided_step(facts: &ElectionFacts<'_>, at_us: i64) -> StepDraft {
     )
 }
 
-/// Returns the step in which the lost leader comes back, if it did so in this term and after `over_us`.
+/// Returns the step that shows the old leader's return. Returns `None` unless the old leader returned in this term and
+/// after `over_us`.
 pub(super) fn old_leader_return_step(facts: &ElectionFacts<'_>, over_us: i64) -> Option<StepDraft> {
     let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
         return None;

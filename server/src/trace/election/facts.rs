@@ -9,7 +9,8 @@ use crate::trace::{
     roster::Roster,
 };
 
-/// The requests of one node within this time are one round. A node repeats a failed round after 20 ms at the earliest.
+/// A node's vote requests within this time count as one round. The value is below 20 ms, the shortest wait before a
+/// node repeats a failed round.
 const VOTE_ROUND_US: i64 = 15_000;
 /// Maximum time between a round of pre-votes and the first vote. An earlier round did not lead to this election.
 const MAX_PRE_VOTE_AGE_US: i64 = 2_000_000;
@@ -21,7 +22,7 @@ pub(super) enum Cause<'a> {
     Handover(&'a str),
     Gone(&'a str),
     Silent(&'a str),
-    /// The term before had candidates and no winner.
+    /// The previous term had candidates, but no winner.
     Undecided,
     NoLeader,
 }
@@ -32,7 +33,7 @@ pub(super) struct VoteRound<'a> {
     pub(super) is_trial: bool,
     pub(super) request: &'a TraceEvent,
     pub(super) rpcs: Vec<RpcExchange<'a>>,
-    /// Whether the node had asked before.
+    /// Whether the node had already asked for votes in an earlier round.
     pub(super) is_repeated: bool,
 }
 
@@ -166,8 +167,8 @@ impl<'a> ElectionFacts<'a> {
         facts
             .candidacies
             .retain(|event| facts.shifts.corrected_time(event) <= end_us);
-        // Ignore a leadership transfer if the election began because the leader was silent. A cut-off leader also tries
-        // to hand over, but no node receives its request.
+        // Ignore a leadership transfer if the election began because the leader was silent. A cut-off leader also
+        // attempts a transfer, but no node receives its request, so the transfer did not cause the election.
         let is_heard = facts
             .reason()
             .is_none_or(|(_, reason)| !reason.contains(" was silent"));
@@ -198,9 +199,9 @@ impl<'a> ElectionFacts<'a> {
         facts
     }
 
-    /// Returns the rounds that the replay shows: the candidates' rounds, and at most one pre-vote round of another
-    /// node. That round must have been refused, unless there is no other round to show. The remaining attempts had no
-    /// effect.
+    /// Returns the rounds that the replay shows: the candidates' rounds, plus at most one pre-vote round of a node that
+    /// was not a candidate. That pre-vote round is shown only if it was refused, or if there is no other round to show.
+    /// All other rounds had no effect, and are left out.
     fn rounds_of(&self, rpcs: &[RpcExchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {
@@ -239,7 +240,8 @@ impl<'a> ElectionFacts<'a> {
         }
     }
 
-    /// Returns a candidate and the reason that its role event states.
+    /// Returns a candidate, preferably the winner, and its reason for asking for votes. The reason comes from the
+    /// candidate's role event.
     pub(super) fn reason(&self) -> Option<(&'a str, &'a str)> {
         let reasons = self.events.iter().filter_map(|event| {
             let (_, reason) = event
@@ -259,7 +261,8 @@ impl<'a> ElectionFacts<'a> {
             .or(self.candidacies.first().map(|event| event.node.as_str()))
     }
 
-    /// Returns when the node that first asked for votes had last received a message from a leader.
+    /// Returns the time of the last leader message that the election's initiator received. The initiator is the node
+    /// that first asked for votes.
     pub(super) fn last_heard_us(&self) -> Option<i64> {
         let request = self.rounds.first()?.request;
         Some(self.shifts.corrected_time(request) - i64::try_from(request.ballot.as_ref()?.silence_us?).ok()?)
@@ -281,14 +284,14 @@ impl<'a> ElectionFacts<'a> {
         self.events_of_node(node, EventKind::Vote).next()?.peer.as_deref()
     }
 
-    /// Returns whether `node` voted before the winner began to lead. A vote can also come later: a frozen node votes
-    /// when it is resumed.
+    /// Returns whether `node` voted before the winner became leader. Later votes do not count. They occur, for example,
+    /// when a frozen node is resumed.
     pub(super) fn took_part(&self, node: &str) -> bool {
         self.events_of_node(node, EventKind::Vote)
             .any(|vote| self.shifts.corrected_time(vote) <= self.end_us())
     }
 
-    /// Returns when the winner began to lead, or `i64::MAX`.
+    /// Returns the time when the winner became leader, or `i64::MAX` if the trace has no such event.
     pub(super) fn end_us(&self) -> i64 {
         self.winner_event(EventKind::Append)
             .map_or(i64::MAX, |event| self.shifts.corrected_time(event))

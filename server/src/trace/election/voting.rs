@@ -39,7 +39,7 @@ pub(super) fn steps(facts: &ElectionFacts<'_>) -> Vec<StepDraft> {
     drafts
 }
 
-/// Returns when a request was answered, unless the election was over by then.
+/// Returns the time of the answer to `rpc`. Returns `None` if there was no answer before the election ended.
 fn answered_us(facts: &ElectionFacts<'_>, rpc: &RpcExchange<'_>) -> Option<i64> {
     Some(facts.shifts.corrected_time(rpc.response()?)).filter(|at_us| *at_us <= facts.end_us())
 }
@@ -134,8 +134,8 @@ fn vote_answer_step(
         explanation,
     );
     for rpc in rpcs {
-        // Mark a missing answer as lost only if the election has no winner. The missing answer may then be the reason
-        // why nobody won.
+        // Draw a missing answer as lost only if the election has no winner. Only then can the missing answer explain
+        // the result.
         draft = draft.arrow(
             [rpc.to, round.asker],
             speech,
@@ -146,8 +146,8 @@ fn vote_answer_step(
                 .change(rpc.to, Change::Term(own.term))
                 .change(rpc.to, Change::LastIndex(Some(own.last_index)));
         }
-        // Show the voter as an active follower, unless it is the old leader and refuses the vote. It may then still be
-        // the leader.
+        // Show the voter as an active follower. The exception is the old leader when it refuses the vote, because it
+        // might still be the leader.
         if answer == VoteAnswer::Yes
             || !matches!(facts.cause, super::facts::Cause::Silent(old) if old == rpc.to)
         {

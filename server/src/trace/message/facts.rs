@@ -1,5 +1,5 @@
 //! Finds the events of one message. An event counts only if its own range of entries or records contains the message.
-//! A later event never stands in for one that sampling left out.
+//! If sampling dropped an event, a later event is never used as a substitute.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(super) struct MessageFacts<'a> {
     pub(super) leader: Option<&'a str>,
     pub(super) forward: Option<RpcExchange<'a>>,
     pub(super) replicas: Vec<Replica<'a>>,
-    /// The event in which a leader committed the entry. This may be a later leader than `leader`.
+    /// The leader's commit event for the entry. It can come from a later leader than `leader`.
     pub(super) commit: Option<&'a TraceEvent>,
     pub(super) acknowledgement: Option<&'a TraceEvent>,
     pub(super) deliveries: Vec<&'a TraceEvent>,
@@ -98,7 +98,8 @@ impl<'a> MessageFacts<'a> {
         let replica = |(node, is_voter): (&'a str, bool)| {
             let own = |kind| of_kind(kind).filter(move |event| event.node == node);
             let append = own(EventKind::Append).find(|event| Some(event.term) >= term);
-            // Find the flush that follows the append by Lamport time, which keeps rising even across a node's restarts.
+            // Find the first flush after the append. Compare Lamport times, because they keep rising even across a
+            // node's restarts.
             let is_discarded = append.is_none() && own(EventKind::Append).next().is_some();
             let flush = own(EventKind::Flush)
                 .find(|flush| !is_discarded && append.is_none_or(|append| append.lamport < flush.lamport));
@@ -121,8 +122,8 @@ impl<'a> MessageFacts<'a> {
         };
 
         let acknowledgement = about.iter().copied().find(|event| is_acknowledgement(event));
-        // Find the entry's first commit, because each later leader commits the entry again. A later leader's commit
-        // counts only if no node knew of an earlier commit.
+        // Find the entry's first commit, because each later leader commits the entry again. Use a later leader's commit
+        // only if no node recorded an earlier commit.
         let first_term = if acknowledgement.is_some() {
             term
         } else {

@@ -19,7 +19,8 @@ fn subject(node: &str) -> TracedMessage {
     }
 }
 
-/// n1 leads and commits at 1,000 µs. `flushes` are the times at which the followers flush.
+/// Builds the trace of a message that is published on the node `at`. The leader n1 commits it at 1,000 µs. `flushes`
+/// holds each follower's flush time.
 fn publish_script(at: &str, flushes: &[(&str, i64)]) -> TraceScript {
     let mut script = TraceScript::default();
     if at != "n1" {

@@ -1,4 +1,4 @@
-//! Says in sentences what happened to a message, and what the trace lacks.
+//! Builds the sentences that describe what happened to a message, and which steps are missing from the trace.
 
 use wiber_api::{
     message::{MessageStep as Step, MessageWay},

@@ -38,7 +38,7 @@ pub(super) enum Answer {
 /// A valid command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MemberCommand {
-    /// This variant and the next one need no receipt, so they work in every log format.
+    /// `Ack` and `Nack` identify records by offset. They need no receipt, so they work in every log format.
     Ack {
         first: u64,
         last: u64,
@@ -55,7 +55,7 @@ pub(super) enum MemberCommand {
 #[derive(Debug)]
 struct MemberMessage {
     ack: Option<Target>,
-    /// If set, every offset from `ack` to this one is acknowledged, both included.
+    /// If set, acknowledges every offset from `ack` to `through`, inclusive.
     through: Option<u64>,
     nack: Option<Target>,
     defer: Option<Target>,

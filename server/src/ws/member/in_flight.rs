@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use tokio::time::Instant;
 
-/// Maximum number of deliveries to remember: twice what a member holds. Answered ones are forgotten first.
+/// Maximum number of remembered deliveries: twice the number of records that a member can hold. Answered deliveries are
+/// forgotten first.
 const MAX_REMEMBERED: usize = 2_048;
 
 #[derive(Debug)]
@@ -14,7 +15,8 @@ struct Delivered {
     is_open: bool,
 }
 
-/// The newest delivery of each offset. An answered one stays for a while, so that a finish by offset can be repeated.
+/// The newest delivery of each offset. An answered delivery is kept for a while, so that the client can repeat a finish
+/// by offset.
 #[derive(Debug, Default)]
 pub(super) struct InFlight(BTreeMap<u64, Delivered>);
 
@@ -41,8 +43,8 @@ impl InFlight {
         }
     }
 
-    /// Marks the records at `offsets` as answered if they were delivered up to the time `sent`. A later delivery is a
-    /// new attempt, and stays open.
+    /// Marks the records at `offsets` as answered, but only those delivered up to the time `sent`. A delivery after
+    /// `sent` is a new attempt, and stays unanswered.
     pub(super) fn mark_answered(&mut self, offsets: RangeInclusive<u64>, sent: Instant) {
         if !offsets.is_empty() {
             for (_, delivered) in self.0.range_mut(offsets).filter(|(_, of)| of.at <= sent) {

@@ -1,8 +1,8 @@
-//! Runs the commands of one socket in their order.
+//! Runs the commands of one socket in the order in which the client sent them.
 //!
-//! One task starts them one after the other, so they enter the connection to the node in that order and still share
-//! commits. A command waits for the result of an earlier command on the same record, because the earlier command may
-//! have to be retried.
+//! A single task starts the commands one after the other, without waiting for their results. So they reach the node's
+//! connection in order, and can still be committed together. A command does wait for the result of an earlier command
+//! on the same record, because the earlier command might need a retry.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -23,9 +23,9 @@ pub(super) struct AffectedRecords {
     pub is_plain_ack: bool,
 }
 
-/// The running commands. They are cancelled when it is dropped.
+/// The running commands. Dropping this value cancels them.
 pub(super) struct RunningCommands<T> {
-    /// What each command concerns, by its number.
+    /// The records that each running command affects, by command number.
     about: BTreeMap<u64, AffectedRecords>,
     last_number: u64,
     /// `None` until the first command.
@@ -97,7 +97,8 @@ impl<T: Send + 'static> RunningCommands<T> {
         self.last_number += 1;
         let (number, task) = (self.last_number, self.task.get_or_insert_with(Task::spawn));
         self.about.insert(number, about);
-        // The queue has room for all admitted commands. If the task has panicked, `next` reports the panic.
+        // Ignore the result of `try_send`. The queue cannot be full, because it has room for all admitted commands. If
+        // the task has panicked, `next` reports the panic.
         drop(
             task.commands
                 .try_send(command.map(move |result| (number, result)).boxed()),

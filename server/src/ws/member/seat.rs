@@ -1,7 +1,9 @@
-//! A socket's membership in a group. When the membership ends, it tells the node which records have reached the worker.
+//! A socket's membership in a group. When the membership ends, the gateway tells the node which records have reached
+//! the worker.
 //!
-//! The node may have sent further records, which are still in transit or wait in the gateway. These records do not lose a
-//! delivery attempt. If the socket ends because the gateway shuts down, the worker keeps its jobs and continues to run them.
+//! The node can have sent further records that are still in transit or waiting in the gateway. These records are not
+//! charged a delivery attempt. If the socket ends because the gateway shuts down, the worker keeps its jobs and
+//! continues to run them.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use wiber_client::Member;
 
 use crate::ws::Sockets;
 
-/// If the node does not answer for this long, the connection is closed, and all its records count as delivered.
+/// Timeout for the node's answer when the member leaves. After the timeout, the connection is closed, and all records
+/// sent on it count as delivered.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A socket's membership in a consumer group. Dropping it leaves the group.

@@ -1,4 +1,4 @@
-//! Sending, the forms of publications, history, lists, presence and typing.
+//! Tests sending, the formats of publications, history, lists, presence and typing.
 
 use serde_json::{Value, json};
 

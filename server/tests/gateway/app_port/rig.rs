@@ -1,4 +1,4 @@
-//! A gateway with the port for users, their tokens, and their sockets.
+//! Test helpers: a gateway with the port for users, plus tokens and sockets for these users.
 
 use std::{
     collections::VecDeque,
@@ -22,14 +22,14 @@ pub(super) const PATH: &str = "/connection/websocket";
 pub(super) const CONVERSATION_TOPIC: &str = "dm:ada:bob";
 pub(super) const ALL_RIGHTS: [&str; 4] = ["sub", "pub", "hst", "prs"];
 
-/// The result of a command, or the code of its error or of the close frame.
+/// `Ok` has the result of a command. `Err` has the command's error code, or the code of the close frame.
 pub(super) type Outcome = Result<Value, u64>;
 
 pub(super) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// Returns the claims of a valid token, with these changes. `null` removes a claim.
+/// Returns the claims of a valid token for `user`, with `changes` applied. A `null` in `changes` removes that claim.
 pub(super) fn claims(user: &str, changes: &Value) -> Value {
     let mut claims = json!({"sub": user, "iat": now_s(), "exp": now_s() + 3_600});
     let fields = claims.as_object_mut().unwrap();
@@ -105,14 +105,14 @@ impl Rig {
         }
     }
 
-    /// Connects with a token that has these further claims.
+    /// Connects as the user `name`. `more` holds additional claims for the user's token.
     pub(super) fn user(&self, name: &str, more: &Value) -> User {
         let mut user = self.unauthenticated_socket();
         user.connect(&token(name, more)).unwrap();
         user
     }
 
-    /// Makes a request of the backend.
+    /// Sends a request to the gateway's HTTP API, as the application's backend would. Panics unless the status is 200.
     pub(super) fn backend_request(&self, method: &str, path: &str, body: &str) -> Value {
         let answer = send_request(self.home.port, method, path, &[], body);
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
@@ -206,7 +206,7 @@ impl User {
     }
 }
 
-/// Like [`wait_for`], for an attempt that blocks by itself.
+/// Like [`wait_for`], but does not sleep between attempts. Use it when `attempt` itself blocks.
 fn wait_without_pause<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     let until = std::time::Instant::now() + TIMEOUT;
     loop {

@@ -7,7 +7,7 @@ use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Rig, User, caps, claims, jwt, n
 const DOCUMENT: &str = include_str!("../../../../docs/app-port.md");
 const NO_LIMIT_OPTIONS: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
 
-/// Returns the head and the rows of the table whose first column has this name.
+/// Finds the table whose first column is titled `name`. Returns its header and its rows.
 fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
     let lines = DOCUMENT
         .lines()

@@ -1,4 +1,5 @@
-//! The client port of a fake node. It stores nothing: it answers like a node without a majority, or from a script.
+//! The client port of a fake node. It stores no messages. It either answers like a node without a majority, or replays
+//! the lines that the test has prepared.
 
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -22,7 +23,8 @@ impl Node {
                 line.clear();
                 continue;
             }
-            // Like a node before 0.4.0, so that the gateway must subscribe again without the option.
+            // Refuse `--deletions`, like a node before 0.4.0. The gateway must then subscribe again without this
+            // option.
             if line.contains(" --deletions") {
                 stream
                     .write_all(b"ERR usage: SUBSCRIBE <topic> [--start]\n")
@@ -32,7 +34,7 @@ impl Node {
             }
             let command = Command::parse(line.trim_end().as_bytes()).unwrap();
             if let Command::Publish(publish) = &command {
-                // The body ends with a line end.
+                // Read one extra byte for the newline after the body.
                 let mut body = vec![0; usize::try_from(publish.body_bytes).unwrap() + 1];
                 stream.read_exact(&mut body).await?;
             }

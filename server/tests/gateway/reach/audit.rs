@@ -1,4 +1,4 @@
-//! Tests the gateway's audit lines, with the table "Who may do what" of the manual.
+//! Tests the gateway's audit lines. The requests come from the manual's table "Who may do what".
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};

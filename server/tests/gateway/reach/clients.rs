@@ -1,4 +1,5 @@
-//! Tests that clients which send a whole body before they read get the status of an early answer.
+//! Tests that a client receives the status of an early answer, even if it sends the whole body before it starts
+//! reading.
 
 use std::{io::Write as _, process::Command};
 

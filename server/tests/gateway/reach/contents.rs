@@ -1,5 +1,6 @@
-//! Tests what the answers contain. A marker stands in every part of some messages, and in the errors of their jobs. It must
-//! reach neither the role `look`, nor any visitor of a gateway whose user may only monitor these topics.
+//! Tests that answers do not leak message contents. The tests put a marker string into every part of some messages, and
+//! into the errors of their jobs. The marker must never reach the role `look`. If the gateway's user is only allowed to
+//! monitor these topics, the marker must not reach any role.
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 
@@ -20,7 +21,7 @@ use crate::{
 
 const MARKER: &str = "swordfish";
 const REPORT: &str = "/api/topics/topic/groups?group=group";
-/// The topics that have the marker.
+/// The topics that contain the marker.
 const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 
 /// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
@@ -132,7 +133,7 @@ fn plant_sleeper(home: &TestGateway) {
     );
 }
 
-/// Stores the marker in a failed job of the queue `queue`, and names it as an id in requests that are audited.
+/// Stores the marker in a failed job of the queue `queue`. Also sends audited requests that use the marker as an id.
 fn plant_job(home: &TestGateway) {
     let job = json!({"id": "j", "name": "bill", "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
@@ -165,10 +166,11 @@ fn plant_job(home: &TestGateway) {
     );
 }
 
-/// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
+/// Sends the request several times, with arguments for each of the [`TOPICS`], and returns the answers. A server
+/// function refuses some of these argument sets.
 fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
-    // Also use the topic `open`, because a gateway's user can list only the jobs of a topic that it may read.
+    // Also use the topic `open`. The gateway's user needs read access to a topic to list its jobs.
     for topic in TOPICS.into_iter().chain(["open"]) {
         let path = path
             .replace("/topics/topic", &format!("/topics/{topic}"))
@@ -207,7 +209,8 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
     requests.into_iter().map(answer).collect()
 }
 
-/// Sends every request that the table allows to the role `look`. Each must work, and contain none of the `secrets`.
+/// Sends, as `role`, every request that the table of rights allows for the role `look`. Each request must succeed at
+/// least once, and no answer is allowed to contain one of the `secrets`.
 fn search_answers(home: &TestGateway, role: &str, secrets: &[&str]) {
     let check = |path: &str, text: &str| {
         let found = secrets.iter().find_map(|secret| text.find(secret));
@@ -287,7 +290,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     let user = certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open]\n    monitor: true");
     home.cluster
         .append_config(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
-    // Without a user, a gateway on the node's machine has all rights.
+    // Start the gateway without a user. Because it runs on the node's machine, it then has all rights.
     home.start_real_nodes(&[]);
     call(&home, "PUT /api/groups/open/group", "", 200);
     call(&home, "PUT /api/queues/open", "", 200);
@@ -306,7 +309,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     command.env("WIBER_USER", "watcher");
     home.launch(command);
 
-    // Regression test: the newest traced message was of a forbidden topic, so no message was shown.
+    // Regression test: no message was shown if the newest traced message belonged to a forbidden topic.
     let followed = wait_for("a traced message", TIMEOUT, || {
         home.get("/api/trace/message").json()["message"]["excerpt"]
             .as_str()

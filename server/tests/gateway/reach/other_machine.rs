@@ -134,7 +134,7 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
         assert_eq!((status(&[]), status(&["host: localhost"])), (401, 401), "{path}");
     }
 
-    // A stranger opens more connections than the gateway has.
+    // A client without a token opens more connections than the gateway's limit allows.
     let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
     let mut stranger = Process::spawn(
         client
@@ -143,8 +143,8 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
             .stdin(Stdio::piped()),
     );
     assert_eq!(first_line(&mut stranger), "open");
-    // Retry, because the gateway may still be closing the stranger's surplus connections. The wait is shorter than the
-    // timeout of idle connections, so that timeout cannot make the test pass.
+    // Retry, because the gateway can still be closing the stranger's surplus connections. Wait for less time than the
+    // idle timeout. Otherwise the test could pass merely because the stranger's connections timed out.
     wait_for("a free connection", Duration::from_secs(8), || {
         (client.status("/api/cluster", &[&bearer]) == 200).then_some(())
     });

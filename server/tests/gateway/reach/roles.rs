@@ -1,4 +1,4 @@
-//! Tests the roles, with the table "Who may do what" of the manual.
+//! Tests the roles against the manual's table "Who may do what".
 
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -14,7 +14,8 @@ const ROLE_COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), So
 /// Valid arguments for every server function.
 const ARGUMENTS: &str = r#"{"convo":"t","message":"m","count":1,"node":"n1","id":"n1","action":"stop"}"#;
 
-/// Returns each request of the table with its method, its path, and whether each column may send it.
+/// Returns each request in the table as `(method, path, allowed)`. `allowed` has one entry per column: no token,
+/// `look`, `publish` and `operate`.
 pub(super) fn table() -> Vec<(&'static str, String, Vec<bool>)> {
     let mut lines = DOCUMENT.lines().skip_while(|line| !line.starts_with("| what |"));
     assert!(
@@ -66,7 +67,7 @@ fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
             let mut ways = vec![vec![("authorization", &*bearer)], vec![("cookie", &*cookie)]];
             ways.extend(role.is_none().then(Vec::new));
             for lines in ways {
-                // For most requests no node runs, so a permitted request may still fail in its handler.
+                // No node is running for most of these requests, so a permitted request can still fail in its handler.
                 let expected: &[u16] = match (is_allowed, role) {
                     (true, _) if method == "WS" => &[101],
                     (true, _) => &[200, 400, 422, 503],

@@ -1,4 +1,4 @@
-//! Tests that a ticket reads what it was made for, and does nothing else.
+//! Tests that a ticket allows reading the topic or pattern that it was issued for, and nothing else.
 
 use super::ask_as;
 use crate::{home::TestGateway, http::send_request, socket::upgrade, topics::call};

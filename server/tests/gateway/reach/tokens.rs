@@ -16,7 +16,8 @@ use crate::{
     start::start_error,
 };
 
-/// Runs a gateway, sends it an accepted and a refused link, and returns its standard error.
+/// Runs a gateway, and opens a login link twice: once normally, and once from another site, which is refused. Returns
+/// the gateway's standard error.
 fn errors_of_a_run(home: &mut TestGateway, is_journal: bool) -> String {
     let log = fs::File::create(home.path("log")).unwrap();
     let mut command = home.command();
