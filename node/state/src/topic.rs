@@ -1,11 +1,11 @@
-//! One topic: which records it has (this file), how that changes (`topic/change.rs`), and where the records are in the
-//! log (`topic/lookup.rs`).
+//! The state of one topic. This file describes which records are stored. `topic/change.rs` adds and deletes records,
+//! and `topic/lookup.rs` finds them in the log.
 //!
-//! A stored record is either a row of the topic's [`Table`], or part of a [`Span`]. Neither changes when cleaning copies
-//! the record, so cleaning has no influence on any decision.
+//! A stored record is either a row of the topic's [`Table`], or part of a [`Span`]. Rows and spans stay the same when
+//! cleaning copies a record, so cleaning cannot affect any decision.
 //!
-//! A span describes many consecutive records in constant space. So records without a key or a time to live usually take no
-//! memory of their own.
+//! A span describes many consecutive records in constant space. So records without a key or a time to live usually take
+//! no memory of their own.
 
 mod change;
 mod ends;
@@ -43,7 +43,7 @@ struct Span {
     bytes: u32,
     /// When the last record was stored, by the replicated clock.
     clock_ms: u64,
-    /// The first log index of the index segment to which the records were first written.
+    /// Identifies the index segment that originally contained the records, by the segment's first log index.
     segment: u64,
 }
 
@@ -52,8 +52,9 @@ struct Span {
 pub struct Topic {
     /// The offset of the newest record, even if the record was deleted. 0 before the first record.
     pub high_watermark: u64,
-    /// All records below this offset are deleted. Replacing a key's record, or expiring a record by its own time to
-    /// live, only leaves a gap. This offset does not move then, so no subscription ends because of such a deletion.
+    /// All records below this offset are deleted. This offset does not move when a newer record replaces a key's
+    /// record, or when a record's own time to live expires. These two kinds of deletion only leave a gap, so they never
+    /// end a subscription.
     pub log_start_offset: u64,
     /// The index of the last log entry with a record of the topic.
     pub last_log_index: u64,
@@ -83,15 +84,16 @@ struct RareFields {
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
-    /// The new locations of the untracked records (those in spans) that cleaning has copied, oldest first.
+    /// The new locations of untracked records (records stored in spans) after cleaning has copied them, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// The cluster's total downtime at the moment when this topic began to measure ages by cluster time. Only later
-    /// downtime adds to the age of the topic's records. `None` if the topic does not use cluster time.
+    /// The part of the cluster's total downtime that does not count towards the age of this topic's records. It is the
+    /// total downtime at the moment when the topic switched to cluster time. `None` if the topic does not use cluster
+    /// time.
     ///
-    /// So the topic's clock is `replicated clock + total downtime - uncounted_ms`. An import makes this value negative,
-    /// so that records can be older than the cluster.
+    /// The topic's clock is `replicated clock + total downtime - uncounted_ms`. An import makes `uncounted_ms`
+    /// negative, which sets the clock ahead, so that imported records can be older than the cluster.
     uncounted_ms: Option<i64>,
 }
 
@@ -145,8 +147,9 @@ impl Topic {
         self.rare.as_ref().map_or(0, |rare| rare.generation)
     }
 
-    /// Returns the scope of this topic's message ids in the dedup window. It differs from the scope of every deleted
-    /// topic with the same name, even if the state has forgotten that topic. The scope is 0 in log format 1.
+    /// Returns the scope that separates this topic's message ids from others in the dedup window. A recreated topic
+    /// gets a new scope, even if the state has forgotten the deleted topic. So ids sent to the deleted topic do not
+    /// count as duplicates. The scope is 0 in log format 1.
     pub(super) fn id_scope(&self) -> u64 {
         self.created_index.rotate_left(24) ^ self.generation()
     }
@@ -166,8 +169,9 @@ impl Topic {
         self.log_start_offset + self.records() <= self.high_watermark
     }
 
-    /// Returns whether the record at `offset` is still stored. `log_index` is the entry to which the record was first
-    /// written. A record from before this topic's creation belongs to a deleted topic with the same name.
+    /// Returns whether the record at `offset` is still stored. `log_index` is the log entry that originally contained
+    /// the record. If that entry is older than this topic, the record belonged to a deleted topic with the same name,
+    /// and the result is false.
     pub fn is_stored(&self, offset: u64, log_index: u64) -> bool {
         log_index >= self.created_index && self.next_stored(offset) == Some(offset)
     }

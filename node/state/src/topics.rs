@@ -1,5 +1,5 @@
-//! All topics by name. Every change goes through [`Topics::edit`], which keeps the totals and the timers up to date, so
-//! that unused topics cost no work.
+//! All topics by name. Every change uses [`Topics::edit`], which keeps the totals and the timers up to date. So nothing
+//! has to poll the topics, and an idle topic costs no work.
 //!
 //! A *released result* is a job's result that is stored in the topic `results.<queue>`.
 
@@ -37,8 +37,8 @@ pub struct Topics {
     changed: Vec<Arc<str>>,
     /// Whether topics record why their records are deleted. True from log format 4 on.
     pub(crate) notes_causes: bool,
-    /// The topics from which the current entry has deleted records. Each value lists the deleted offsets in the middle
-    /// of the topic, as opposed to those at its start.
+    /// The topics that lost records in the current entry. Each value lists the offsets that were deleted from the
+    /// middle of the topic. Offsets deleted from the topic's start are not listed.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
     /// Like `losses`, for records that were deleted because consumers are done with them.
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
@@ -72,7 +72,7 @@ impl Topics {
         self.len() - hidden.iter().flatten().count()
     }
 
-    /// Returns the number of topics that count towards the cluster's limit. Unlike `listed`, this includes the
+    /// Returns the number of topics that count towards the cluster's limit. Unlike `listed_count`, this includes the
     /// hidden topics that store the read markers and the removed users.
     pub fn len(&self) -> usize {
         self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
@@ -111,7 +111,8 @@ impl Topics {
         topics.map(|(name, topic)| (name, &**topic))
     }
 
-    /// Returns the topics that may match the pattern, including deleted ones.
+    /// Returns the topics whose names begin with the pattern's literal prefix, including deleted topics. The caller
+    /// must still match each name against the whole pattern.
     pub fn candidates(&self, pattern: &Pattern) -> impl Iterator<Item = (&Arc<str>, &Topic)> {
         let prefix = pattern.prefix();
         self.starting_at(Bound::Included(prefix))
@@ -141,8 +142,8 @@ impl Topics {
         for (name, topic) in &self.by_name {
             topic.check(name)?;
         }
-        // Do not compare `latest`. That set is bounded, so its contents depend on which topics were evicted earlier,
-        // and a rebuilt set can differ.
+        // Do not compare `latest`. That set has a maximum size, so its contents depend on which topics were evicted
+        // earlier. A rebuilt set can therefore differ without any bug.
         let [own, other] = [&self.summary, &rebuilt].map(|of| {
             (
                 of.totals,

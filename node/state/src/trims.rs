@@ -1,5 +1,5 @@
-//! Remembers which topics have recently lost their oldest records, so that a reader of a pattern need not visit all topics
-//! to find a loss. The list is not saved, and `apply` never reads it.
+//! Remembers which topics were recently trimmed, that is, lost their oldest records. A reader of a pattern checks this
+//! list for lost records, instead of visiting every matching topic. The list is not saved, and `apply` never reads it.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -12,15 +12,15 @@ use crate::{
     topic::WorkBudget, weight::weight,
 };
 
-/// A pass that changes every topic while one log entry is applied. The state's lock is released between the steps of
-/// the pass, but no other entry is applied until the pass ends.
+/// A pass that changes every topic as part of applying one log entry. The pass runs in steps, and the state's lock is
+/// released between them. The next entry is not applied until the pass ends.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicPass {
     /// Retention has deleted the records up to this entry.
     expired: Option<u64>,
     /// The log is deleted up to this entry.
     cut: Option<u64>,
-    /// The name of the topic at which the pass continues.
+    /// The name of the topic that the pass's next step starts with.
     next: Arc<str>,
 }
 
@@ -47,7 +47,8 @@ pub struct UpkeepState {
 }
 
 impl UpkeepState {
-    /// If an [`Upkeep::Erase`] is unfinished, returns its log index. Cleaning must delete the log up to that entry.
+    /// Returns the log index of the last [`Upkeep::Erase`], if the log has not yet been cut up to that entry. Cleaning
+    /// must then delete the log up to that index.
     pub fn unfinished_erase_index(&self) -> Option<u64> {
         self.erase_index
             .filter(|index| self.cut.is_none_or(|cut| cut.index < *index))
@@ -89,7 +90,7 @@ impl UpkeepState {
     }
 
     /// Starts deleting the records up to the log entry `last_index`, in all topics that have no settings of their own.
-    /// Returns false, and does nothing, unless an index segment ended at that entry.
+    /// `last_index` must be the end of an index segment. If it is not, nothing happens and the result is false.
     fn expire(&mut self, last_index: u64) -> bool {
         let is_step = self.ages.expire(last_index);
         if is_step {
@@ -125,9 +126,9 @@ impl UpkeepState {
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;
         }
-        // Tell each topic which chunk now holds its untracked records (those without a table row). Until now, readers
-        // found them through their index segment. A tracked record needs no update: its row stores its address, which
-        // never changes.
+        // Store in each topic which chunk now holds its untracked records (records without a table row). Until now,
+        // readers found these records through their index segment. Tracked records need no update, because a row stores
+        // the record's address, and the address never changes.
         for copied in chunk
             .records
             .iter()

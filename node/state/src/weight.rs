@@ -16,8 +16,8 @@ pub(super) fn proportional_bytes(bytes: u64, part: u64, whole: u64) -> u64 {
 /// The place in the log where some live records are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogLocation {
-    /// The records were first written to the log entry with this index (their *address*). They are in the chunk that
-    /// covers the address or, without such a chunk, still in that entry.
+    /// The index of the log entry that originally contained the records (their *address*). If a chunk covers this
+    /// address, the records are in that chunk. Otherwise they are still in the original entry.
     Origin(u64),
     /// The records are in the index segment that begins at this log index.
     Segment(u64),

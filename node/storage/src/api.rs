@@ -9,7 +9,7 @@ use crate::{entry::Stamp, lost_tail::LostTail};
 /// The maximum size of a vote, in bytes. The log does not interpret the vote.
 pub const MAX_VOTE_BYTES: usize = 64;
 
-/// The settings with which a log is opened.
+/// The options for opening a log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// Maximum size of a segment file, in bytes, up to [`LogOptions::MAX_SEGMENT_BYTES`]. A larger entry gets a segment
@@ -18,22 +18,23 @@ pub struct LogOptions {
     /// Maximum memory for the newest entries, in bytes. Entries that are not flushed yet stay in memory even beyond
     /// this limit.
     pub hot_tail_bytes: usize,
-    /// The disk space that is reserved for writes to a full disk, in bytes. It should be at least the size of the
-    /// largest entry. Otherwise, such a write can fail.
+    /// The disk space to reserve in advance, in bytes, so that the log can still be written when the disk is full. Make
+    /// it at least as large as the largest entry, or writing that entry to a full disk can fail.
     pub reserve_bytes: u64,
-    /// The number of zero bytes that a flush may write after the newest entry. Later entries overwrite the zeros, which
+    /// How many zero bytes a flush is allowed to write after the newest entry. Later entries overwrite the zeros, which
     /// is faster than extending the file.
     pub fill_bytes: u64,
     pub stamp: Stamp,
     /// Whether opening fails if the folder contains no log. Set this if the node had a log before, because a new, empty
     /// log would silently lack the node's vote.
     pub must_exist: bool,
-    /// A function that extracts the term from a saved vote. No entry in the log has a higher term, so this term is an
-    /// upper bound for a [`LostTail`].
+    /// A function that extracts the term from a saved vote. No entry in the log has a higher term than the vote. So
+    /// when the terms of lost entries are unknown, a [`LostTail`] uses the vote's term as their upper bound.
     pub term_of_vote: fn(&[u8]) -> u64,
-    /// Lets opening skip the checks of the entries below this index, which must all be committed. If set, each sealed
-    /// (completed) segment gets a summary file, and only segments with a summary are skipped. Damage to an unchecked
-    /// entry is found later, by a read or by [`crate::Log::scrub`].
+    /// Speeds up opening: entries below this index are not checked. They must all be committed.
+    ///
+    /// If this is set, the log writes a summary file for each sealed (completed) segment. Opening skips a segment only
+    /// if it has a summary. Damage to an unchecked entry is found later, by a read or by [`crate::Log::scrub`].
     pub unchecked_below: Option<u64>,
 }
 
@@ -69,16 +70,16 @@ pub struct Recovered {
     pub last: Option<(u64, u64)>,
     /// The size of the incomplete write that was removed from the end of the log, in bytes.
     pub cut_bytes: u64,
-    /// The entries that were removed from the log's end during this opening or an earlier one. They are reported on
-    /// every opening until [`crate::Log::settle_lost_tail`] is called.
+    /// The entries that recovery removed from the log's end, now or when the log was opened earlier. Every opening
+    /// reports them again until [`crate::Log::settle_lost_tail`] is called.
     pub lost: Option<LostTail>,
 }
 
-/// Called once when a command ends: with `Ok` if its data is on disk, or with `Err` if it failed. After an error, the
-/// data may still be on disk.
+/// A callback that is called once when a command ends: with `Ok` if the command's data is on disk, or with `Err` if the
+/// command failed. `Err` does not guarantee that the data was not written.
 ///
-/// The callback must be short and must not call the log: it usually runs on the log's writer thread, which would then
-/// wait for itself.
+/// The callback must be short and must not call the log. It usually runs on the log's writer thread, so a call that
+/// waits for the writer would deadlock.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A damaged or missing file that is not a segment.
@@ -86,11 +87,11 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 pub enum FileDamage {
     /// The file was written again.
     Repaired(PathBuf),
-    /// The disk is too full to write the file again.
+    /// The file could not be repaired, because the disk is full.
     NoSpace(PathBuf),
 }
 
-/// The interface through which a log reports flushes, disk space changes and its failure. The methods are called on the
+/// Receives a log's events: flushes, changes in disk space, and the log's failure. The methods are called on the
 /// writer's thread.
 pub trait Observer: Send + Sync {
     /// A flush ended. `bytes` is the number of bytes written since the previous flush, `elapsed` is the duration of the

@@ -1,8 +1,8 @@
-//! Collects bytes for the end of a file, and writes them with one call.
+//! Buffers bytes to append to a file, and writes them with one call.
 //!
-//! If the disk offers direct writes ([`Disk::open_direct`]), every write consists of whole blocks. It repeats the bytes
-//! that the file's last block already has, and fills the new last block with zeros. The page cache also rewrites whole
-//! blocks, so direct writes add no risk in a power failure.
+//! If the disk offers direct writes ([`Disk::open_direct`]), every write must consist of whole blocks. So a write
+//! starts with the bytes that are already in the file's last block, and ends with zeros up to the next block boundary.
+//! Rewriting existing bytes adds no risk in a power failure, because the page cache rewrites whole blocks too.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -86,13 +86,15 @@ impl Appender {
         Ok(position + padded as u64)
     }
 
-    /// Returns how many bytes that are already in the file the next write writes again, so that it covers whole blocks.
+    /// Returns the number of bytes already in the file's last partial block. The next write must repeat them, because
+    /// it has to start at a block boundary.
     #[expect(clippy::cast_possible_truncation, reason = "less than a block")]
     fn repeated_bytes(&self) -> usize {
         (self.written_bytes % self.unit_bytes as u64) as usize
     }
 
-    /// Makes space for `more` bytes. The vector must not grow automatically, because the buffer could lose its alignment.
+    /// Makes space for `more` bytes. Call this before adding bytes: if the `Vec` reallocated by itself, the buffer
+    /// could lose its alignment.
     fn reserve(&mut self, more: usize) {
         if self.buf.capacity() - self.buf.len() < more {
             self.reallocate((self.buf.len() - self.start + more).next_power_of_two());

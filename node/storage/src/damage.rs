@@ -1,5 +1,5 @@
-//! Handles a log that does not open because a segment is damaged. The caller can read the intact entries for another copy of
-//! the log, fill a [`Gap`], or cut the log at the damage.
+//! Handles a log that does not open because a segment is damaged. The caller has three options: read the intact entries
+//! to repair another copy of the log, fill a [`Gap`], or cut the log at the damage.
 
 use std::{io, ops::Range, path::Path};
 
@@ -20,8 +20,9 @@ use crate::{
 };
 
 impl Damage {
-    /// Declares the intact entry `from` of a closed log as damaged, so that [`Self::cut`] can delete the entry even though
-    /// it is committed. `last` is `(term, index)` of the log's last entry.
+    /// Builds a damage report for the entry `from` of a closed log, although the entry is intact. [`Self::cut`] can
+    /// then delete that entry and all later ones, even if they are committed. `last` is `(term, index)` of the log's
+    /// last entry.
     pub fn declare_entry_damaged(
         dir: &Path,
         stamp: Stamp,

@@ -1,4 +1,4 @@
-//! The disk space that the log is asked to keep reserved.
+//! Computes how much disk space the log must keep reserved.
 
 /// The disk space that the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -12,14 +12,16 @@ pub(crate) struct ExtraReserve {
     pub(crate) copied_bytes: u64,
     /// The number of bytes in the oldest file that belong to purged entries.
     purged_bytes: u64,
-    /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes these bytes.
+    /// The part of `copied_bytes` whose originals are already purged. `for_copies` no longer includes these bytes, so
+    /// `unspent_bytes` must not subtract them from it again.
     settled_bytes: u64,
     /// The number of [`crate::ReserveLoan`]s. The reservation does not grow while any loan exists.
     pub(crate) loans: u32,
 }
 
 impl ExtraReserve {
-    /// Records `bytes` as the size of the oldest file's purged part.
+    /// Sets `purged_bytes`, the size of the oldest file's purged part. If the value changes, also recomputes
+    /// `settled_bytes`.
     pub(crate) fn set_purged_bytes(&mut self, bytes: u64) {
         if bytes != self.purged_bytes {
             (self.purged_bytes, self.settled_bytes) = (bytes, bytes.min(self.copied_bytes));

@@ -1,7 +1,7 @@
 //! The interface between the log and the machine: files, folders and a clock.
 //!
-//! The simulation has its own implementation, which can simulate a power failure. Then the same data is lost as on a
-//! real disk.
+//! The simulation has its own implementation. When it simulates a power failure, it loses the same data that a real
+//! disk would lose.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -24,8 +24,8 @@ pub trait Disk: Send + Sync {
     /// Opens an existing file for direct writes, which bypass the page cache. Returns `None` if direct writes are not
     /// possible.
     ///
-    /// The position, the length and the memory address of each write must be multiples of 4,096. The written data is visible
-    /// through the file's other handles, and a sync on one of them makes the data durable.
+    /// The position, the length and the memory address of each write must be multiples of 4,096. Other handles to the
+    /// same file can read the written data, and syncing one of those handles makes the data durable.
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>>;
     /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -44,7 +44,8 @@ pub trait Disk: Send + Sync {
     fn now_us(&self) -> u64;
 }
 
-/// An open file. Each read and write is given its position in the file, so readers and the writer can share the file.
+/// An open file. It has no cursor: each read and write specifies its own position, so readers and the writer can share
+/// the file.
 pub trait DiskFile: Send + Sync {
     fn size_bytes(&self) -> io::Result<u64>;
     /// Fills `buf` with the bytes from `position` on. Fails with `UnexpectedEof` if the file ends before `buf` is full.

@@ -1,4 +1,4 @@
-//! A log entry, and the values that say which log it belongs to.
+//! Defines a log entry, and the types that identify and compare logs: `Stamp` and `Mark`.
 
 use bytes::Bytes;
 
@@ -14,7 +14,8 @@ pub struct StoredEntry {
     pub bytes: Bytes,
 }
 
-/// Identifies the log's cluster and Raft group. A log can be opened only with the stamp with which it was created.
+/// Identifies the log's cluster and Raft group. The stamp is stored when the log is created, and opening the log with a
+/// different stamp fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     pub cluster: u128,
@@ -35,7 +36,8 @@ impl std::fmt::Display for Stamp {
 pub struct Mark {
     pub index: u64,
     pub term: u64,
-    /// The index of the first entry in `hash`. It is 0 unless the log was emptied, for example for a snapshot.
+    /// The index of the first entry that `hash` covers. It is 0 unless the log was emptied, for example to install a
+    /// snapshot.
     pub from: u64,
     pub hash: u64,
     /// The checksum of the entry at `index`. `None` if the entry was purged and only its mark is left.

@@ -13,8 +13,8 @@ use crate::{
     lost_tail::LostTail,
 };
 
-/// The reason why a log could not be opened. The failed attempt did not change the files, unless the error is
-/// [`Self::Io`]: then it may have changed some of them.
+/// The reason why a log could not be opened. After [`Self::Io`], some files might have been changed. After any other
+/// error, the files are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The file is damaged, and acknowledged entries or a vote may be lost.
@@ -58,8 +58,8 @@ pub enum OpenError {
 /// The first damage in the segments of a log that is not open.
 #[derive(Clone, Debug)]
 pub struct Damage {
-    /// The missing part, which another copy of the log can fill. `None` if the files do not show which entries are
-    /// missing.
+    /// The missing entries, to be filled in from another copy of the log. `None` if the files do not show which entries
+    /// are missing.
     pub gap: Option<Gap>,
     /// `(term, index)` of an entry that is known to be committed.
     pub committed: Option<(u64, u64)>,
@@ -90,8 +90,8 @@ pub(crate) fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenErr
 }
 
 impl HeaderError {
-    /// Returns what is wrong with a torn (damaged or incomplete) header. Fails if the header is intact but has another
-    /// version or stamp, because this log then cannot use `file`.
+    /// If the header is torn (damaged or incomplete), returns the mismatch. If the header is intact but has another
+    /// version or stamp, returns an `OpenError`, because this log cannot use `file`.
     pub(crate) fn into_torn(self, file: &Path, expected: Stamp) -> Result<Mismatch, OpenError> {
         match self {
             Self::Torn(mismatch) => Ok(mismatch),

@@ -1,4 +1,4 @@
-//! A failed disk operation. All waiting callbacks get the error as text, because an I/O error cannot be copied.
+//! A failed disk operation. `io::Error` cannot be cloned, so each waiting callback receives the error as text.
 
 use std::{io, path::Path};
 
@@ -20,7 +20,8 @@ impl Failure {
         )
     }
 
-    /// Marks the failure of a write that can be repeated. If the disk was full, the writer repeats the write later.
+    /// Marks this failure as coming from a write that is safe to retry. If the cause was a full disk, the writer then
+    /// waits for free space and retries the write.
     pub(crate) fn mark_repeatable(self) -> Self {
         let waits_for_space = self.is_full();
         Self {

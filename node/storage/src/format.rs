@@ -1,15 +1,15 @@
 //! Encodes and decodes the headers of segments and frames. A frame is a log entry with its header. The crate's
 //! documentation describes the layout.
 //!
-//! The checksum of a frame also covers its position in the file, so that recovery never mistakes bytes inside an entry
-//! for a frame.
+//! The checksum of a frame also covers the frame's position in the file. So if an entry's bytes happen to contain a
+//! copy of a frame, recovery does not mistake the copy for a real frame.
 
 use crate::entry::{MAX_ENTRY_BYTES, Stamp};
 
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
 pub(crate) const FIRST_VERSION: u32 = 1;
-/// The newest file version that this program can open. All versions have the layout of version 1, see
-/// [`crate::Log::raise_version`].
+/// The newest file version that this program can open. The file layout is the same in all versions. A higher version
+/// only stops older programs from opening the log, see [`crate::Log::raise_version`].
 pub const NEWEST_VERSION: u32 = 6;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 128;
 pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFRM");
@@ -53,8 +53,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) base_term: u64,
     /// The hash of the log up to the start of this segment, see [`chain_hash`].
     pub(crate) prefix_hash: u64,
-    /// The index of the first entry in `prefix_hash`. The hashes of two logs can be compared only if both start at the
-    /// same index.
+    /// The index of the first entry that `prefix_hash` covers. The hashes of two logs are comparable only if both logs
+    /// have the same `chain_from`.
     pub(crate) chain_from: u64,
     /// Entries below this index were already flushed to disk when the segment was created.
     pub(crate) flushed_end: u64,
@@ -124,8 +124,8 @@ impl SegmentHeader {
     }
 }
 
-/// The start value of the frame checksums in one segment. Each segment has its own, so a frame from another segment is
-/// invalid.
+/// The initial value for the frame checksums in one segment. Each segment has a different seed, so a frame from another
+/// segment fails the checksum.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FrameSeed(u32);
 

@@ -1,7 +1,7 @@
-//! Waits for a free file descriptor instead of failing.
+//! When opening a file fails because no file descriptor is free, waits and retries.
 //!
-//! If the log failed, its node would stop. The next leader would get the same clients, and would run out of descriptors
-//! too. By waiting, the log can continue without losing anything.
+//! Failing instead would stop the node. Its clients would move to the next leader, and that node would run out of
+//! descriptors too. Waiting lets the log continue without losing anything.
 
 use std::{
     io,
@@ -18,8 +18,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-/// Returns whether a thread of this process is waiting for a file descriptor. Such a delay does not mean that the disk is
-/// slow.
+/// Returns whether a thread of this process is waiting for a file descriptor. If so, a slow log operation is no sign of
+/// a slow disk.
 pub fn lacks_descriptors() -> bool {
     WAITING_THREADS.load(Relaxed) > 0
 }

@@ -1,11 +1,11 @@
 //! Replaces damaged frames in place, with entries from another copy of the log.
 //!
-//! The chain of hashes makes this safe. The hashes before and after the damage are known, so only the original entries
-//! are accepted. These entries have their original size, so they fill the gap exactly.
+//! The chain of hashes makes this safe. The hashes before and after the damage are known, and only the original entries
+//! lead from the first hash to the second. These entries have their original size, so they fill the gap exactly.
 //!
-//! No log can supply the purged entries at the start of the oldest segment. If the damage includes purged entries, they
-//! are replaced by a hole. The other log must then also supply its hash before the first kept entry. Chaining the
-//! entries to this hash must give the known hash after the gap.
+//! The oldest segment can start with purged entries, and no log can supply those. If the damage includes purged
+//! entries, the patch leaves a hole in their place. The hash before the first kept entry is then unknown, so the other
+//! log must supply it. The patch is accepted only if the entries lead from that hash to the known hash after the gap.
 
 use std::{
     io,
@@ -30,13 +30,14 @@ pub struct Gap {
     /// The position of the first damaged frame, or 0 for the segment's header.
     position: u64,
     entries: Range<u64>,
-    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries, which `entries`
-    /// leaves out.
+    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries. `entries` does not
+    /// include those, and the hash must then come from the other log.
     hash_before: Option<u64>,
     hash_after: u64,
     /// The file position at which the gap ends. Only set if the gap begins with purged entries.
     end_position: Option<u64>,
-    /// The [`crate::state::State::generation`] of an open log when the gap was found.
+    /// The log's [`crate::state::State::generation`] when the gap was found, if the log was open. If the generation has
+    /// changed since, the gap is stale and its patch is not written.
     pub(crate) generation: u64,
 }
 
@@ -87,7 +88,8 @@ impl Gap {
         }))
     }
 
-    /// Leaves out the entries below `first_index`. `segment` is the open log's segment that contains this gap.
+    /// Removes the purged entries, those below `first_index`, from the gap's missing entries. `segment` is the open
+    /// log's segment that contains this gap.
     pub(crate) fn without_purged(
         mut self,
         first_index: u64,
@@ -102,7 +104,8 @@ impl Gap {
         Ok(self)
     }
 
-    /// Returns the index at which [`Self::with_hash_before`] needs the other log's hash, or `None` if no hash is needed.
+    /// If the gap needs a hash from the other log, returns the index to ask for. Pass that hash to
+    /// [`Self::with_hash_before`]. Returns `None` if no hash is needed.
     pub fn needs_hash_at(&self) -> Option<u64> {
         self.hash_before.is_none().then(|| self.entries.start - 1)
     }
@@ -128,7 +131,8 @@ impl Gap {
         self.entries.clone()
     }
 
-    /// Returns the bytes that fill the gap, or `None` unless `entries` are exactly the missing ones.
+    /// Builds the patch that fills the gap with `entries`. Returns `None` if `entries` are not exactly the missing
+    /// entries.
     pub fn patch(&self, entries: &[StoredEntry]) -> Option<Patch> {
         if !entries.iter().map(|entry| entry.index).eq(self.entries()) {
             return None;

@@ -104,9 +104,11 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-// The unit tests include the source of the in-memory disk, which imports from `wiber_storage`. This alias makes those
-// imports resolve. The tests cannot use that disk as a dependency: the test build of this crate has its own copy of the
-// trait `Disk`, which the dependency would not implement.
+// The unit tests compile the in-memory disk's source file as a module. That file imports from `wiber_storage`, and this
+// alias makes those imports resolve.
+//
+// A normal dependency on the in-memory disk would not work. It would implement the trait `Disk` of this crate's regular
+// build, and the test build has its own, distinct `Disk`.
 #[cfg(test)]
 extern crate self as wiber_storage;
 #[cfg(test)]

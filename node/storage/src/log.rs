@@ -141,13 +141,13 @@ impl Log {
         ))
     }
 
-    /// Appends entries with consecutive indexes. The first one must follow [`Log::last`]. If the log is
-    /// empty and was never purged, the first entry may have any index from the log's start on.
+    /// Appends entries with consecutive indexes. The first entry must follow [`Log::last`]. Exception: if the log is
+    /// empty and was never purged, the first entry can have any index at or after the log's start.
     ///
-    /// The entries can be read when the call returns. `done` gets `Ok` when they and all earlier writes are on disk. If
-    /// the call fails, the log is unchanged, and `done` gets the same error.
+    /// The entries can be read as soon as the call returns. `done` is called with `Ok` when these entries and all
+    /// earlier writes are on disk. If the call fails, the log is unchanged, and `done` is called with the same error.
     ///
-    /// The call waits while the queue is full, see [`crate::QUEUE_BYTES`] and [`crate::QUEUE_COMMANDS`].
+    /// The call blocks while the queue is full, see [`crate::QUEUE_BYTES`] and [`crate::QUEUE_COMMANDS`].
     pub fn append(&self, entries: Vec<StoredEntry>, done: Done) -> io::Result<()> {
         let mut locked = self.inner.shared.lock_when_queue_has_space();
         let checked = locked
@@ -208,8 +208,8 @@ impl Log {
         });
     }
 
-    /// Starts a new segment file with the next entry, so that purging all earlier entries deletes their files completely.
-    /// Fails only if the reserved space is used up.
+    /// Makes the next entry start a new segment file. A later purge of all earlier entries can then delete their files
+    /// completely. The new segment is not started if the disk is full and the reserved space is used up.
     pub fn roll(&self) {
         self.queue_command(Box::new(drop), |_, _| Task::Roll);
     }
@@ -224,7 +224,8 @@ impl Log {
             .unwrap_or(0))
     }
 
-    /// Stops reporting the removed entries in [`Recovered::lost`]. Takes effect once all earlier appends are on disk.
+    /// Clears the saved lost tail, so that later openings no longer report it in [`Recovered::lost`]. This takes effect
+    /// only after all earlier appends are on disk.
     pub fn settle_lost_tail(&self, done: Done) {
         self.queue_command(done, |_, done| Task::SettleLostTail { done });
     }
@@ -234,8 +235,9 @@ impl Log {
         self.queue_command(done, |_, done| Task::Probe { done });
     }
 
-    /// Changes the log in memory, and queues the change of the files. If the log is closed or has failed, calls `done`
-    /// with an error instead. Unlike appends, these commands are few and small, so they do not wait for a full queue.
+    /// Calls `make` to change the log in memory, and queues the returned task, which changes the files. If the log is
+    /// closed or has failed, calls `done` with an error instead. Unlike an append, this does not block when the queue
+    /// is full, because these commands are few and small.
     fn queue_command(&self, done: Done, make: impl FnOnce(&mut State, Done) -> Task) {
         let mut locked = self.inner.shared.lock();
         if let Err(error) = locked.phase.check() {
@@ -267,8 +269,8 @@ impl Log {
         self.inner.shared.lock().state.purged
     }
 
-    /// Returns the index of the newest entry that is flushed to disk. Until a purge is on disk, this index may be below
-    /// [`Log::purged`].
+    /// Returns the index of the newest entry that is flushed to disk. While a purge is still waiting to be written, the
+    /// result can be lower than [`Log::purged`].
     pub fn flushed_index(&self) -> Option<u64> {
         self.inner.shared.lock().state.flushed_index()
     }

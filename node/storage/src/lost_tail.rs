@@ -1,8 +1,8 @@
-//! Remembers that entries were removed from the end of the log, although they may have been acknowledged.
+//! Records that recovery removed entries from the end of the log that might have been acknowledged.
 //!
 //! An invalid last frame is either a write that a crash interrupted, or a flushed entry that was damaged later. The two
-//! cases look the same in the files (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018,
-//! 3.3.3). So the log removes the frame and reports a [`LostTail`] each time it is opened, until the caller calls
+//! cases look the same in the files (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST
+//! 2018, 3.3.3). So the log removes the frame and reports a [`LostTail`] each time it is opened, until the caller calls
 //! `Log::settle_lost_tail`.
 
 use std::io;
@@ -12,12 +12,13 @@ use crate::{
     scan::{BufferedFile, is_zero_from},
 };
 
-/// Entries that the log may have had on disk, and no longer has.
+/// A range of entries that recovery removed from the log's end. They might have been flushed and acknowledged before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostTail {
     /// The index of the first removed entry.
     pub from: u64,
-    /// No removed entry has a higher `(term, index)`. The index is `u64::MAX` if the number of entries is unknown.
+    /// An upper bound for the `(term, index)` of the removed entries. The index is `u64::MAX` if the number of entries
+    /// is unknown.
     pub last: (u64, u64),
 }
 
@@ -58,7 +59,8 @@ impl LostTail {
     }
 }
 
-/// Returns `(term, index)` of the last frame from `position` on, if it is certain that no further frame followed it.
+/// Searches from `position` on for the last frame with a valid header, and returns its `(term, index)`. Returns `None`
+/// if there is no such frame, or if damage might have destroyed later frames.
 pub(crate) fn last_frame(
     window: &mut BufferedFile,
     seed: FrameSeed,
@@ -73,8 +75,8 @@ pub(crate) fn last_frame(
         return Ok(None);
     };
     // This frame is certainly the last one if two conditions hold: only zeros follow the frame, and the last 8 bytes of
-    // its entry are not all zero. If the zeros begin inside the frame, they may be damage that has also wiped out later
-    // frames.
+    // its entry are not all zero. If those bytes are zero too, the zeros could be damage that starts inside this frame
+    // and has also wiped out later frames.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -22,8 +22,8 @@ pub(crate) struct OpenFiles {
 impl OpenFiles {
     /// Returns the segment's file, and opens it if necessary.
     ///
-    /// If the log is truncated or purged meanwhile, `path` may already name a new segment. The caller must then discard
-    /// what it reads.
+    /// If the log is truncated or purged during the call, `path` can refer to a new segment with the same name. The
+    /// caller must detect this and discard what it has read.
     pub(crate) fn get(&self, disk: &dyn Disk, id: SegmentId, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let known = {
             let mut files = self.files.lock();

@@ -30,7 +30,8 @@ impl WantedEntries<'_> {
         Self { from, to, only: None }
     }
 
-    /// Returns the first listed index from `index` on.
+    /// Returns the first wanted index at or after `index`. Without an `only` list, that is `index` itself. Returns
+    /// `u64::MAX` if the list has no such index.
     pub(crate) fn next_wanted_index(&self, index: u64) -> u64 {
         self.only.map_or(index, |only| {
             only.get(only.partition_point(|listed| *listed < index))
@@ -91,8 +92,8 @@ impl<'a> FrameRange<'a> {
     }
 }
 
-/// Reads the wanted entries, which must lie in `range`. Returns at least one entry, and stops before an entry that
-/// would exceed `max_bytes` or does not fit in the same file read.
+/// Reads the wanted entries, which must lie in `range`. Returns at least one entry. Stops early if the next entry would
+/// exceed `max_bytes` or would need another file read.
 pub(crate) fn read_entries(
     file: &dyn DiskFile,
     range: FrameRange<'_>,
@@ -123,8 +124,8 @@ pub(crate) fn read_entries(
             if index >= from && wanted.next_wanted_index(index) == index {
                 let entry_len = header.entry_len as usize;
                 if at + frame_bytes > chunk.len() {
-                    // The buffer ends inside this frame. The entries collected so far are returned. If there are none,
-                    // the next read is sized to get the whole frame.
+                    // The buffer ends inside this frame, so return the entries collected so far. If there are none yet,
+                    // read again with a size that covers the whole frame.
                     chunk_bytes = frame_bytes;
                     break;
                 }

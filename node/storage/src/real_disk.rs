@@ -131,8 +131,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// Makes btrfs overwrite the data of this new, empty file in place. Otherwise each overwrite would need new disk space,
-/// even within reserved space, and fail on a full disk.
+/// Turns off copy-on-write for a new, empty file, so that btrfs overwrites its data in place. With copy-on-write, each
+/// overwrite needs new disk space, even within reserved space, and so fails on a full disk.
 #[cfg(target_os = "linux")]
 fn disable_copy_on_write(file: &File) {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
@@ -146,8 +146,8 @@ fn disable_copy_on_write(file: &File) {
 struct RealFile(File);
 
 impl RealFile {
-    /// Fails if the disk has too little free space for the file to grow to `size_bytes`. Other programs can still use
-    /// up this space.
+    /// Fails if the disk has too little free space for the file to grow to `size_bytes`. This check reserves nothing,
+    /// so other programs can still use up the space.
     fn check_free_space(&self, size_bytes: u64) -> io::Result<()> {
         let free = rustix::fs::fstatvfs(&self.0)?;
         let growth = size_bytes.saturating_sub(self.size_bytes()?);

@@ -56,11 +56,13 @@ pub(crate) struct ExistingLog {
     pub(crate) segments: Vec<Segment>,
     pub(crate) terms: TermRuns,
     pub(crate) scanned: SegmentScan,
-    /// Whether a crash interrupted the emptying of the log, so that repair must create the log's new, empty segment.
+    /// Whether a crash happened while the log was being emptied. If so, repair must create the log's new, empty
+    /// segment.
     pub(crate) restart: bool,
     /// Files to delete: purged segments, an incomplete new segment and temporary files.
     pub(crate) leftovers: Vec<PathBuf>,
-    /// The indexes into `segments` of the sealed segments that had to be scanned, because they have no usable summary.
+    /// The positions in `segments` of the sealed segments that have no usable summary. Recovery had to scan these
+    /// segments.
     pub(crate) unsummarised: Vec<usize>,
 }
 
@@ -201,8 +203,8 @@ fn list(dir: &Path, disk: &dyn Disk) -> Result<Listing, OpenError> {
     })
 }
 
-/// Examines a folder without a `vote` file. If a segment has entries, the log is damaged. Otherwise, a crash
-/// interrupted the creation of the log, and the files can be deleted.
+/// Examines a folder without a `vote` file. If a segment has entries, the vote was lost, so the log is damaged.
+/// Otherwise a crash interrupted the creation of the log, and the files can be deleted.
 fn examine_blank(dir: &Path, listing: Listing, disk: &dyn Disk) -> Result<Plan, OpenError> {
     let mut leftovers = listing.temps;
     for base in &listing.segments {
@@ -227,8 +229,8 @@ fn examine_blank(dir: &Path, listing: Listing, disk: &dyn Disk) -> Result<Plan, 
 /// The last saved commit position.
 type CommitHint = Option<Committed>;
 
-/// Reads the commit position. Ignores an unreadable file, because a power failure can damage this file: it is written
-/// without a flush.
+/// Reads the commit position. An unreadable file is ignored instead of being reported as damage. The file is written
+/// without a flush, so an ordinary power failure can corrupt it.
 fn examine_committed(
     dir: &Path,
     listing: &Listing,

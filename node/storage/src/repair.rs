@@ -98,7 +98,8 @@ struct ExistingLogRepair<'a> {
 
 impl ExistingLogRepair<'_> {
     fn run(&self, mut found: ExistingLog) -> Result<OpenedLog, Failure> {
-        // Save the `LostTail` before removing the invalid frames, which are the evidence of the loss.
+        // Save the `LostTail` before removing the invalid frames. In the opposite order, a crash between the two steps
+        // would leave no evidence of the loss.
         Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
         let committed = self.committed_slots(&mut found)?;
@@ -210,8 +211,8 @@ impl ExistingLogRepair<'_> {
     }
 }
 
-/// Writes the bytes `from..to` of a file again, unchanged. After a failed sync, the kernel may wrongly treat these
-/// bytes as saved, and the next sync would skip them.
+/// Writes the bytes `from..to` of a file again, unchanged, so that the next sync includes them. After a failed sync,
+/// the kernel can mark unsaved pages as clean, and later syncs would skip those pages.
 fn rewrite(path: &Path, file: &dyn DiskFile, from: u64, to: u64) -> Result<(), Failure> {
     let mut buf = vec![0; REWRITE_CHUNK_BYTES];
     let mut position = from;

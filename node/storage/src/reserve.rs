@@ -1,14 +1,17 @@
 //! Keeps disk space reserved after the end of the log, so that the log can be written and shortened on a full disk.
 //!
-//! The reservation belongs to the newest segment, and moves to each new segment. The disk counts as full while the
-//! reservation is below its target size. Part of the reservation is for copying the oldest entries, so that their files can
-//! be deleted. Using up this part does not make the disk count as full, because deleting the files frees the space again.
+//! The space is reserved in the newest segment's file, and moves to each new segment. The disk counts as full while the
+//! reservation is below its target size.
+//!
+//! Part of the reservation is for copying the oldest entries, so that their files can be deleted. Using up this part
+//! does not make the disk count as full, because deleting those files frees the space again.
 
 use crate::{disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, writer::Writer};
 
 impl Writer {
-    /// Starts a new segment with `reserve_bytes` of reserved space, or with as much as the old segment had. Returns `false`
-    /// if the disk is full. New entries then go into the reserved space of the old segment.
+    /// Starts a new segment with `reserve_bytes` of reserved space. Then moves the old segment's unused reservation to
+    /// the new segment, if that reservation is larger. Returns `false` if the disk is too full for a new segment. New
+    /// entries then use the reserved space of the old segment.
     fn roll_reserving(&mut self, reserve_bytes: u64) -> Result<bool, Failure> {
         let wanted_bytes = self.shared.lock().demand.wanted_bytes(self.options.reserve_bytes);
         let (unused, spare_bytes) = (self.tail.unused_reservation(), self.tail.spare_bytes());
@@ -35,8 +38,8 @@ impl Writer {
         self.roll_reserving(self.options.reserve_bytes)
     }
 
-    /// Starts a new segment, using the old segment's reserved space if necessary. The old segment cannot be deleted while it
-    /// is the newest.
+    /// Starts a new segment. If the disk is full, frees the old segment's reserved space to make room. This matters on
+    /// a full disk, because the old segment cannot be deleted while it is the newest.
     pub(crate) fn roll_using_reserve(&mut self) -> Result<bool, Failure> {
         if self.roll()? {
             return Ok(true);
@@ -61,9 +64,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Like [`Self::reserve_disk_space`], but looks for free space only occasionally while the disk is full. Nodes that
-    /// share a disk write at the same moments. If they looked on every write, one node could take the space that
-    /// another node has briefly released to move it to a new segment.
+    /// Like [`Self::reserve_disk_space`], but checks for free space only occasionally while the disk is full.
+    ///
+    /// A node briefly releases its reservation when it moves the reservation to a new segment. Nodes that share a disk
+    /// write at the same moments. So if they checked on every write, one node could grab the space that another node
+    /// has just released.
     pub(crate) fn reserve_if_due(&mut self) -> Result<(), Failure> {
         let is_due = self.shared.lock().has_disk_space
             || self.must_roll
@@ -84,8 +89,8 @@ impl Writer {
             self.report_reserved();
             return Ok(());
         }
-        // A large reservation must last for several segments, so in that case start the next segment even on a full
-        // disk.
+        // A large reservation must last for several segments. So if the reservation is large, use it to start the next
+        // segment even on a full disk.
         let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
         let has_segment = !self.must_roll
             || if is_large {
@@ -93,7 +98,8 @@ impl Writer {
             } else {
                 self.roll()
             }?;
-        // Reserve little extra space if space is scarce. On a shared disk, another node may need it for its own reserve.
+        // Reserve little slack if space is scarce. On a shared disk, another node might need that space for its own
+        // reservation.
         let slack_bytes = reserve_bytes / if demand.is_scarce { 16 } else { 1 };
         let is_reserved = (has_segment || is_large)
             && self

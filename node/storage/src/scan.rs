@@ -1,5 +1,5 @@
-//! Reads a whole segment, and checks all checksums, all indexes and the chain of hashes. Damaged
-//! lengths cannot cause a large allocation, because the buffer has a fixed size.
+//! Reads a whole segment, and checks all checksums, all indexes and the chain of hashes. The read buffer has a fixed
+//! size, so a damaged length field cannot cause a large allocation.
 
 use std::{
     io,
@@ -200,9 +200,12 @@ pub(crate) fn scan_frames(
     Ok(scanned)
 }
 
-/// Finds where a scan can continue after an invalid frame that belongs to a purged entry. Returns the next valid frame
-/// header after `scanned`, with its position. If only the entry's bytes are damaged, that is the invalid frame's own
-/// header. Returns `None` if the invalid frame's entry is not purged, or if no fitting header follows.
+/// Finds where a scan can continue after it has stopped at a damaged, purged entry. Returns the next valid frame header
+/// after `scanned`, with its position. If the damaged frame's header is intact and only its entry is damaged, that same
+/// header is returned.
+///
+/// Returns `None` if the damaged entry is not purged. Also returns `None` if no valid header follows, if its frame is
+/// incomplete, or if its index does not fit the scan.
 fn header_after_purged_damage(
     window: &mut BufferedFile,
     seed: FrameSeed,
@@ -220,7 +223,7 @@ fn header_after_purged_damage(
     }))
 }
 
-/// Checks the frame at `position`. The outer error is a failed read, and the inner error an invalid frame.
+/// Checks the frame at `position`. Returns `Err` if reading the file fails, and `Ok(Err(_))` if the frame is invalid.
 fn scan_frame(
     window: &mut BufferedFile,
     seed: FrameSeed,
@@ -268,8 +271,8 @@ fn scan_frame(
     Ok(checks.map(|()| frame))
 }
 
-/// Returns the highest `flushed_end` in the valid frame headers after `position`. All entries below it were flushed,
-/// even if some are damaged now.
+/// Returns the highest `flushed_end` in the valid frame headers after `position`. All entries below that index were
+/// flushed, so an invalid one among them is damage and not an interrupted write.
 pub(crate) fn flushed_end_after(
     window: &mut BufferedFile,
     seed: FrameSeed,

@@ -26,8 +26,8 @@ pub(crate) struct Segment {
     /// The error of a failed read, which marks the segment as possibly damaged. It is cleared when a scan finds the
     /// segment intact.
     pub(crate) suspicion: Option<String>,
-    /// Whether the summary was deleted on purpose or could not be written. The missing summary then does not count as
-    /// damage.
+    /// Whether the summary file is known to be missing, because it was deleted on purpose or could not be written. If
+    /// so, scrubbing does not report the missing file as damage.
     pub(crate) lacks_summary: bool,
     sparse_index: Vec<IndexPoint>,
 }
@@ -78,7 +78,7 @@ impl Segment {
         }
     }
 
-    /// Adds the sparse index of another scan of the same file.
+    /// Merges the sparse index of `scanned`, a new scan of the same file, into this segment's sparse index.
     pub(crate) fn add_points_of(&mut self, scanned: &Self) {
         self.sparse_index.extend(&scanned.sparse_index);
         self.sparse_index.sort_unstable_by_key(|point| point.position);
@@ -100,8 +100,8 @@ impl Segment {
         }
     }
 
-    /// Estimates the position of the entry at `index`, which the segment must have. Between two frames of the sparse index, all
-    /// entries count as equally large.
+    /// Estimates the file position of the entry at `index`, which must be in this segment. Interpolates between two
+    /// frames of the sparse index, assuming that the entries between them have equal sizes.
     pub(crate) fn estimate_position(&self, index: u64) -> u64 {
         let (first, start) = self.nearest_indexed_frame(index);
         let next = self.index_points().find(|(at, _)| *at > index);
@@ -109,8 +109,8 @@ impl Segment {
         start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
     }
 
-    /// Returns the first known file position that lies after all entries below `end_index`. A position is known if it
-    /// is in the sparse index or is the segment's end.
+    /// Returns a file position at or after the end of all entries below `end_index`. The result is the nearest such
+    /// position in the sparse index, or else the segment's end.
     pub(crate) fn known_position_after(&self, end_index: u64) -> u64 {
         let after = self
             .sparse_index

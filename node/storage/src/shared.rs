@@ -31,8 +31,8 @@ pub const QUEUE_BYTES: usize = 64 << 20;
 pub const UNFLUSHED_BYTES: u64 = 4 << 20;
 /// The time between two checks of a full disk for free space.
 pub(crate) const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A new commit position is saved with the next write. If no write comes within this time, it is saved alone. While
-/// the disk is full, that can take up to [`DISK_SPACE_CHECK_INTERVAL`].
+/// How long the writer waits for another write before it saves a new commit position by itself. Normally the position
+/// is saved along with the next write. While the disk is full, the wait can last up to [`DISK_SPACE_CHECK_INTERVAL`].
 const COMMIT_HINT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of commands in the queue.
 pub const QUEUE_COMMANDS: usize = 8192;
@@ -146,7 +146,7 @@ pub(crate) struct LockedState {
     queue_bytes: usize,
     /// The newest commit position that is not written yet. A newer position replaces it.
     pub(crate) committed: Option<(u64, u64)>,
-    /// The mark from which the log continues its chain of hashes if the next purge empties it, see
+    /// If the next purge empties the log, the chain of hashes continues from this mark. See
     /// [`crate::Log::continue_chain`].
     pub(crate) next_chain: Option<Mark>,
     /// True while the writer sleeps without a timeout. A new commit position must then wake it.
@@ -157,8 +157,8 @@ pub(crate) struct LockedState {
     /// How much of the reserved disk space was left at the last check.
     pub(crate) spare_bytes: u64,
     pub(crate) demand: ExtraReserve,
-    /// Whether the writer has its own thread. Without one, callers must not wait for space in the queue, because
-    /// nothing would empty it.
+    /// Whether the writer has its own thread. If not, an append must not block on a full queue, because no other thread
+    /// would empty the queue.
     pub(crate) has_thread: bool,
 }
 
@@ -247,7 +247,7 @@ impl Shared {
         self.notify_work();
     }
 
-    /// Gives the commit position to the writer, which saves it with the next write.
+    /// Stores a new commit position for the writer to save with its next write.
     pub(crate) fn set_committed(&self, term: u64, index: u64) {
         let mut locked = self.locked.lock();
         if locked.phase != Phase::Open {
@@ -287,11 +287,13 @@ impl Shared {
     /// Returns `None` if the writer can stop, because the log is closed or has failed.
     pub(crate) fn wait_and_take(&self, other_work: bool) -> Option<Vec<Command>> {
         let mut locked = self.locked.lock();
-        // Whether to wake up after a timeout to save a new commit position.
+        // Whether the next wait ends after `COMMIT_HINT_TIMEOUT`, so that a new commit position is saved even if no
+        // command arrives.
         let mut awaits_commit_hint = true;
         while locked.queue.is_empty() && !other_work {
             if locked.phase != Phase::Open {
-                // Stop now, unless a commit position is still unsaved. In that case, run once more to save it.
+                // The log is closed or has failed. Return `None` to stop the writer, unless a commit position is still
+                // unsaved. In that case, let the writer run once more to save it.
                 locked.committed?;
                 break;
             }

@@ -1,9 +1,9 @@
 //! The state of a log in memory: where it starts and ends, what is durable, and which segments exist.
 //!
-//! Always `purged < first_index <= end_index`.
+//! Invariant: `purged < first_index <= end_index`.
 //!
-//! A truncation removes entries from this state at once, and from the files later. In the meantime, reads get the new
-//! entries from memory, not the old ones from the files.
+//! A truncation removes entries from this state at once, and from the files later. Until then, the files still hold the
+//! old entries. Reads at those indexes return the newly appended entries from memory, never the old entries.
 
 use std::{collections::VecDeque, io};
 
@@ -20,22 +20,24 @@ use crate::{
 pub(crate) struct State {
     /// See [`crate::Log::version`].
     pub(crate) version: u32,
-    /// The first index that the log may contain.
+    /// The start of the log. No entry has a lower index.
     pub(crate) first_index: u64,
     /// `(term, index)` of the last purged entry.
     pub(crate) purged: Option<(u64, u64)>,
     /// The index after the last entry.
     pub(crate) end_index: u64,
-    /// Entries below this index are durable. After a purge, it can be lower than `first_index` until the purge is on
-    /// disk.
+    /// Entries below this index are durable. After a purge, this index can be lower than `first_index` until the purge
+    /// is on disk.
     flushed_end: u64,
-    /// The log's end after each truncation that the writer has not made in the files yet, oldest first.
+    /// The truncations that the writer has not yet applied to the files, oldest first. Each value is the log's end
+    /// index after that truncation.
     pending_truncations: VecDeque<u64>,
     pub(crate) hot: HotTail,
     pub(crate) terms: TermRuns,
     /// The segments by base index. The last one is being written.
     pub(crate) segments: Vec<Segment>,
-    /// Increases with every truncation and purge. If it changes during a file read, the result of the read is invalid.
+    /// Increases with every truncation and purge. A reader compares it before and after reading a file, and discards
+    /// the result if it has changed.
     pub(crate) generation: u64,
     pub(crate) flush_times: FlushTimes,
 }
@@ -160,7 +162,7 @@ impl State {
     pub(crate) fn purge(&mut self, term: u64, index: u64) -> bool {
         let first_index = index + 1;
         // Skip a purge that does not move the log's start, with one exception. A log that was never purged can already
-        // start at `first_index`, and does not know the term of the entry before. In that case, go on and save `term`.
+        // start at `first_index`. Such a log has no term for the entry before its start, so continue and store `term`.
         if first_index < self.first_index || (first_index == self.first_index && self.purged.is_some()) {
             return false;
         }

@@ -1,8 +1,9 @@
-//! The summary file of a sealed (completed) segment stores what a scan of the segment's frames would find. With a
-//! summary, opening the log need not read the frames.
+//! The summary file of a sealed (completed) segment caches the result of scanning the segment's frames. With a summary,
+//! opening the log need not read the frames.
 //!
-//! A summary is a cache, and is not synced. It is trusted only if its end matches the next segment's header, whose hash
-//! covers every earlier entry. Otherwise the segment is scanned, and the summary is written again.
+//! Because a summary is only a cache, it is not synced. It is trusted only if its `end_index` and `end_hash` match the
+//! next segment's header. The hash in that header covers every earlier entry. If they do not match, the segment is
+//! scanned, and the summary is written again.
 //!
 //! ```text
 //! the segment's header · pairs of u64 · crc32c u32 of all before

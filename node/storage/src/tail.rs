@@ -21,12 +21,13 @@ use crate::{
     vote::Start,
 };
 
-/// If the buffer reaches this size, its frames are written before the next flush, to limit the memory.
+/// When the buffer reaches this size, its frames are written without waiting for the next flush. This limits the
+/// buffer's memory.
 const WRITE_CHUNK_BYTES: usize = 4 << 20;
-/// Small flushes, up to this size in bytes, also write zeros after the data, which makes the next flushes faster.
-/// Larger flushes would gain too little.
+/// A flush of at most this many bytes also writes zeros after its data. The next flushes overwrite the zeros, which is
+/// faster than extending the file. For larger flushes the gain is too small.
 const FILL_FOR_BYTES: usize = 16 << 10;
-/// The granularity with which space is reserved on a full disk. Up to this much free space may remain unreserved.
+/// On a full disk, space is reserved in steps of at most this size. So up to this much free space can stay unreserved.
 const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Tail {
@@ -61,7 +62,7 @@ pub(crate) struct LogEnd {
 }
 
 impl LogEnd {
-    /// Returns the end of a log that has no entries and no hash of earlier ones.
+    /// Returns the end of an empty log that begins at `start`. The chain of hashes starts anew at that index.
     pub(crate) fn of_emptied_log(start: Start) -> Self {
         Self {
             index: start.first_index,
@@ -155,9 +156,9 @@ impl Tail {
     /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If possible, also reserves
     /// `slack_bytes`, so that the next calls have nothing to do.
     ///
-    /// If the disk has too little free space, reserves as much as possible and returns `false`. Reserving as much as
-    /// possible matters after a restart on a full disk: it finds the space that the previous process had already
-    /// reserved for this file.
+    /// If the disk has too little free space, reserves as much as possible and returns `false`. This matters after a
+    /// restart on a full disk. The file still owns the space that the previous process reserved, and reserving as much
+    /// as possible is how the log finds that space again.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
             || (slack_bytes > 0 && self.reserve_if_space(ahead_bytes + slack_bytes)?)
@@ -196,8 +197,8 @@ impl Tail {
         }
     }
 
-    /// Releases the unused reservation of a segment that may get further frames. Must be called after all frames are
-    /// written.
+    /// Releases the segment's unused reserved space. The segment stays open for further frames. Call this only after
+    /// all buffered frames are written.
     pub(crate) fn release_reservation(&mut self) -> Result<(), Failure> {
         self.unused_reservation().release()?;
         self.reserved_bytes = self.appender.written_bytes();
@@ -205,7 +206,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Continues `segment` after its last frame. The frames must be durable.
+    /// Prepares to append to the existing `segment`, after its last frame. Its frames must already be durable.
     pub(crate) fn resume(
         disk: &dyn Disk,
         path: PathBuf,
@@ -250,8 +251,8 @@ impl Tail {
         self.appender.written_bytes() + self.appender.pending_bytes() as u64
     }
 
-    /// Returns whether an entry of `entry_len` bytes belongs in the next segment. Every segment takes at least one
-    /// entry.
+    /// Returns whether an entry of `entry_len` bytes would make the segment exceed `segment_bytes`, and so belongs in
+    /// the next segment. An empty segment is never full, however large the entry is.
     pub(crate) fn is_full_for(&self, entry_len: usize, segment_bytes: u64) -> bool {
         let len = self.len_bytes();
         len > SEGMENT_HEADER_BYTES as u64 && len + frame_bytes(entry_len) as u64 > segment_bytes

@@ -1,8 +1,8 @@
-//! Deletes entries at the end of the log when a new leader replaces them, and at its start when they are no longer
-//! needed.
+//! Deletes entries from the log. A truncation deletes them from the end, when a new leader replaces them. A purge
+//! deletes them from the start, when they are no longer needed.
 //!
-//! A power failure during a deletion leaves no gap in the log. At the end of the log, the newest segment is deleted
-//! first. At its start, the new start is saved before any segment is deleted.
+//! The order of the steps ensures that a power failure leaves no gap in the log. A truncation deletes the newest
+//! segment first. A purge saves the new start before it deletes any segment.
 
 use std::{io, mem, path::Path, time::Duration};
 
@@ -22,8 +22,9 @@ use crate::{
 const UNLINKS_PER_TURN: usize = 1;
 
 impl Writer {
-    /// Deletes the entries from `end_index` on, after readers have lost access to them. The newest segment is deleted
-    /// first, and each deletion is durable before the next.
+    /// Deletes the entries from `end_index` on from the files. They are already gone from the state in memory, so
+    /// readers no longer see them. The newest segment is deleted first, and each deletion is durable before the next
+    /// begins.
     pub(crate) fn truncate(&mut self, end_index: u64) -> Result<(), Failure> {
         let end_index = end_index.max(self.start.first_index);
         if end_index < self.tail.end.index {
@@ -36,7 +37,8 @@ impl Writer {
         locked.state.flushed(&self.tail, &[]);
         let flushed_index = locked.state.flushed_index();
         drop(locked);
-        // Tells the observer that the deleted indexes are no longer flushed, because new entries will reuse them.
+        // Report the lowered flushed index to the observer. New entries will reuse the deleted indexes, and must not
+        // look as if they were already flushed.
         self.observer.flushed(flushed_index, 0, Duration::ZERO);
         Ok(())
     }
@@ -72,7 +74,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the length in bytes that the segment keeps, and the new end of the log.
+    /// Computes the result of truncating `segment` at `end_index`: the segment's new length in bytes, and the new end
+    /// of the log.
     fn end_after_truncation(
         file: &dyn DiskFile,
         segment: &Segment,

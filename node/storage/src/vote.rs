@@ -1,8 +1,10 @@
 //! Saves the vote, the log's start and the commit position, each in its own file.
 //!
 //! Each file has two slots in different pages, and a save overwrites only the older slot. If a crash interrupts the
-//! save, the other slot is still valid. After the sync, the other slot gets a copy, so that damage to one slot does not
-//! bring the previous record back. A new file gets its final name only when it is complete.
+//! save, the other slot is still valid. After the sync, the new record is also copied to the other slot. Without the
+//! copy, damage to the new record would bring the previous record back.
+//!
+//! A new file is written under a temporary name, and renamed when it is complete.
 
 use std::{
     io,
@@ -60,7 +62,7 @@ pub(crate) struct Slots {
     sequence: u64,
     /// The version of the next write.
     pub(crate) version: u32,
-    /// What the two slots must contain.
+    /// The expected contents of the two slots. Scrubbing compares the file with these bytes.
     written: [[u8; SLOT_BYTES]; 2],
     /// Whether opening has found a damaged slot, which [`Slots::scrub`] has not reported yet.
     was_damaged: bool,
@@ -79,8 +81,9 @@ impl Slots {
         let path = dir.join(kind.file_name());
         let written = [2, 1].map(|sequence| encode(FIRST_VERSION, kind, stamp, sequence, payload));
         let file = match replace(disk, &path, &written) {
-            // On a full disk, overwrite the commit position's file in place instead of replacing it. A power failure
-            // can damage both slots of this file, and the node must be able to start on a full disk too.
+            // The disk has no space for a temporary file, so overwrite the commit position's file in place. This file
+            // has to be recreated whenever a power failure has damaged both of its slots. The node must be able to
+            // start in that case even if the disk is full.
             Err(failure) if failure.is_full() && kind == SlotKind::Committed => {
                 let file = disk.open(&path).map_err(|_| failure)?;
                 with_context("write", &path, file.write_at(&contents(&written), 0))?;
@@ -137,9 +140,11 @@ impl Slots {
                 continue;
             }
             with_context("read", &path, file.read_at(&mut bytes, at))?;
-            // Pick the valid slot with the highest sequence number. A save writes the original to the slot that its
-            // sequence number selects, and then a copy to the other slot. If both are valid, prefer the original. If
-            // only the copy is valid, treat it as if it had the next sequence number, which selects the copy's slot.
+            // Pick the valid slot with the highest sequence number.
+            //
+            // A save writes the original record to `slot_position(sequence)`, and then a copy to the other slot. If
+            // both are valid, prefer the original. If only the copy is valid, treat its sequence number as one higher,
+            // so that `slot_position` points to the copy's slot.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, slot_position(sequence) == at), payload)) {
@@ -212,7 +217,7 @@ impl Slots {
     }
 }
 
-/// Returns the whole file with these slots.
+/// Returns the bytes of a whole file that contains these two slots.
 fn contents(slots: &[[u8; SLOT_BYTES]; 2]) -> Vec<u8> {
     let padding = (SLOT_BYTES as u64..SLOT_SPACING_BYTES).map(|_| 0);
     slots
@@ -221,7 +226,7 @@ fn contents(slots: &[[u8; SLOT_BYTES]; 2]) -> Vec<u8> {
         .collect()
 }
 
-/// Puts a synced file with these slots at `path`.
+/// Atomically creates or replaces the file at `path`: writes `slots` to a temporary file, syncs it and renames it.
 fn replace(
     disk: &dyn Disk,
     path: &Path,
@@ -327,7 +332,7 @@ impl Start {
         out
     }
 
-    /// Decodes the record that [`Slots::open`] has returned with `slots`.
+    /// Decodes the log's start and its lost tail. `slots` and `bytes` are the two results of [`Slots::open`].
     pub(crate) fn read(slots: &Slots, bytes: &[u8]) -> Result<(Self, Option<LostTail>), OpenError> {
         let start = Self::decode(bytes).ok_or_else(|| {
             damaged(

@@ -3,10 +3,12 @@
 //! The writer runs all commands in order, and consecutive appends share one disk sync. Callbacks are called in the same
 //! order, each after the data of its command is synced. So a crash never loses data whose callback reported success.
 //!
-//! A failed write or sync ends the log. It is not retried, because after a failed sync the contents of the disk are
-//! unknown. But if the disk is too full to reserve more space, the log continues in the space that is already reserved.
-//! On file systems where reserved space does not help, a write may fail because the disk is full. The writer then keeps
-//! the command and repeats it until the disk has free space.
+//! After a failed write or sync, the log accepts no more writes. The operation is not retried, because after a failed
+//! sync the contents of the disk are unknown.
+//!
+//! A full disk is an exception. If no more space can be reserved, the log continues in the space that is already
+//! reserved. On some file systems a write can fail for lack of space despite the reservation. The writer then keeps the
+//! command and retries it until the disk has free space.
 
 use std::{collections::VecDeque, io, mem, path::PathBuf, sync::Arc, time::Duration};
 
@@ -38,8 +40,8 @@ pub struct Writer {
     pub(crate) start: Start,
     pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
-    /// The terms of the entries in the files. They can differ from the terms in the shared state, which reflects a
-    /// truncation before the files do.
+    /// The terms of the entries in the files. The shared state has its own terms. The two can differ, because a
+    /// truncation changes the shared state at once and the files only later.
     pub(crate) terms: TermRuns,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
@@ -54,7 +56,7 @@ pub struct Writer {
     pub(crate) failed: bool,
     /// Whether the newest segment is full and the next one could not be created yet.
     pub(crate) must_roll: bool,
-    /// The last time at which the disk had too little space for the reserve.
+    /// When reserving disk space last failed because the disk was full. Used to limit how often the writer tries again.
     pub(crate) refused_at_us: u64,
 }
 
@@ -79,7 +81,7 @@ impl Writer {
     }
 
     /// Returns whether the log has failed, or is closed and has no commands left. The caller must then call
-    /// [`Writer::check_finish`].
+    /// [`Writer::finish`].
     pub fn is_done(&self) -> bool {
         let locked = self.shared.lock();
         self.failed || (locked.phase != Phase::Open && !locked.has_work())
@@ -116,8 +118,8 @@ impl Writer {
         if flushed.as_ref().is_err_and(|failure| !failure.waits_for_space()) {
             return flushed;
         }
-        // Delete purged files even if the flush lacked space, because that may free the space that the waiting commands
-        // need.
+        // Delete purged files even if the flush failed on a full disk. Deleting them can free the space that the
+        // waiting commands need.
         let frees_space = self.has_purged_files();
         self.unlink_purged()?;
         flushed?;
@@ -177,12 +179,13 @@ impl Writer {
     }
 
     fn append(&mut self, entries: &[StoredEntry]) -> Result<(), Failure> {
-        // Skip the entries that are already staged (buffered). There are some if the disk became full during the last
-        // attempt of this append.
+        // Skip the entries that are already staged (buffered). This happens when the append is being retried, because
+        // the disk became full partway through the previous attempt.
         let staged = entries.partition_point(|entry| entry.index < self.tail.end.index);
         let entries = &entries[staged..];
         if let Some(first) = entries.first().filter(|first| first.index != self.tail.end.index) {
-            // The first entry skips indexes, which only an empty log allows. Restart the log at this entry.
+            // There is a gap between the log's end and the first entry. This is allowed only if the log is empty.
+            // Restart the log at the entry's index.
             self.flush_staged()?;
             self.restart(Start {
                 first_index: first.index,
@@ -194,9 +197,9 @@ impl Writer {
             let is_full = self
                 .tail
                 .is_full_for(entry.bytes.len(), self.options.segment_bytes);
-            // If the segment is full, try to start a new one. Do not try if `must_roll` is already set: the disk was
-            // full at the last attempt, and the writer tries again after it has run all waiting commands. Until then,
-            // entries go into the full segment.
+            // If the segment is full, try to start a new segment. If `must_roll` is already set, the last attempt
+            // failed on a full disk, so do not try again here. The writer retries after it has run all waiting
+            // commands. Until then, entries are appended to the full segment.
             if is_full && !self.must_roll {
                 self.flush_staged()?;
                 self.must_roll = true;
@@ -236,7 +239,8 @@ impl Writer {
             .flushed(flushed_index, bytes, Duration::from_micros(elapsed_us));
     }
 
-    /// Saves the commit position. On a full disk, it is not saved, because recovery does not need the newest one.
+    /// Saves the commit position. If the disk is full, the save is skipped, because recovery also works with an older
+    /// position.
     fn save_committed(&mut self, term: u64, index: u64) -> Result<(), Failure> {
         let committed = Committed::new(term, index, self.flushed_end);
         match self.committed.write(&committed.encode()) {

@@ -1,5 +1,5 @@
-//! The keys of a table, with the offsets of their records. A row refers to its key by a small number, the `KeyId`.
-//! These ids differ between nodes, so no decision and no file may depend on them.
+//! The keys of a table, with the offsets of their records. A row refers to its key by a small number, the `KeyId`. The
+//! same key can have different ids on different nodes, so decisions and saved files must not depend on the ids.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,6 @@
-//! An index that finds the rows of a lane. A lane's name consists of the first `parts` dot-separated parts of a key.
-//! The index is not saved, but rebuilt from the rows for the groups that use lanes.
+//! An index that finds the rows of a lane. A lane's name consists of the first `parts` dot-separated parts of a key:
+//! with `parts` = 2, the key `a.b.c` is in the lane `a.b`. The index is not saved. It is rebuilt from the rows if a
+//! group uses lanes.
 
 use std::{hash::BuildHasher as _, sync::Arc};
 
@@ -23,8 +24,8 @@ pub(super) struct LaneIndex {
 }
 
 impl LaneIndex {
-    /// Returns `(hash of the lane, index into self.tables)`. The index is taken from bits of the hash that the hash
-    /// tables themselves do not use.
+    /// Returns `(hash of the lane, index into self.tables)`. The index comes from byte 5 of the hash, because the hash
+    /// tables do not use those bits internally.
     fn hash_and_table(&self, lane: &str) -> (u64, usize) {
         let hash = self.hasher.hash_one(lane);
         (hash, usize::from(hash.to_le_bytes()[5]) % TABLE_COUNT)
@@ -77,7 +78,8 @@ impl RowTable {
         self.lanes.iter().find(|index| index.parts == parts)
     }
 
-    /// Extends the lane index for `parts` up to the offset `end`. No row below `end` may be added afterwards.
+    /// Adds the rows below the offset `end` to the lane index for `parts`, and creates that index if needed. Afterwards
+    /// the caller must not add rows below `end`, because the index would miss them.
     pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
         let mut all = std::mem::take(&mut self.lanes);
         let index = match all.iter().position(|index| index.parts == parts) {
@@ -104,7 +106,8 @@ impl RowTable {
         }
     }
 
-    /// Removes the indexes that no group needs. Returns them in a table of their own, so that another thread can free them.
+    /// Removes the lane indexes that no group needs. Returns them inside an otherwise empty table, so that another
+    /// thread can free their memory.
     pub(crate) fn drop_lanes(&mut self, is_needed: impl Fn(u64) -> bool) -> Option<Self> {
         let lanes: Vec<_> = self
             .lanes

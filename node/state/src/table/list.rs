@@ -15,8 +15,9 @@ fn page_items() -> usize {
     }
 }
 
-/// A sorted list in packed pages. With `RANKED`, each page stores a running count of the items before it. Counting is
-/// then fast, but a removal must update up to half of the pages. Without `RANKED`, counting visits the pages.
+/// A sorted list, stored in packed pages. If `RANKED` is true, each page stores a running count of the items before it.
+/// Counting items is then fast, but a removal must update up to half of the pages. If `RANKED` is false, counting items
+/// must walk through the pages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PackedList<const N: usize, const RANKED: bool> {
     /// The packed items, oldest first. No page is empty.
@@ -30,7 +31,8 @@ pub(super) struct PackedList<const N: usize, const RANKED: bool> {
 struct ListedPage<const N: usize> {
     /// A lower bound for this page's keys. It is higher than all keys of earlier pages.
     first: u64,
-    /// With `RANKED`, the number of items before this page, plus a constant that is the same for all pages.
+    /// The number of items before this page, plus a constant that is the same for all pages. Only the difference
+    /// between two pages' ranks is meaningful. Valid only if `RANKED` is true.
     rank: usize,
     len: usize,
     page: Page<N>,

@@ -11,7 +11,8 @@ pub(super) const MAX_ITEMS: usize = 256;
 struct Column {
     base: u64,
     step: u32,
-    /// The bit position of this column's distance within a packed item. `bits` is the width of the distance.
+    /// The bit position where this column's value starts within a packed item. The value is stored as its distance from
+    /// the line `base + slot * step`, and is `bits` bits wide.
     shift: u16,
     bits: u16,
 }

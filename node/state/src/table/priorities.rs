@@ -14,7 +14,7 @@ pub(crate) enum Subset<'a> {
     Key(&'a str),
 }
 
-/// The offsets of rows, by their priority and the name of their key or lane.
+/// Maps a priority and a name to the offsets of the matching rows. The name is a key or a lane name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ByPriority([BTreeMap<Arc<str>, KeyOffsets>; PRIORITIES.len()]);
 

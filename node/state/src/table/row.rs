@@ -13,7 +13,7 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
     pub offset: u64,
-    /// The log entry to which the record was first written.
+    /// The index of the log entry that originally contained the record.
     pub log_index: u64,
     /// When the record was stored, by its topic's clock.
     pub clock_ms: u64,
@@ -25,8 +25,8 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether the row is *light*. Light rows with the same key together count as one record towards the limit of
-    /// tracked records (records that have a row).
+    /// Whether the row is *light*. The number of tracked records (records that have a row) is limited. All light rows
+    /// with the same key count as a single record towards that limit.
     ///
     /// Job results in `results.<queue>` are light. A record without a time to live is light in two cases: its topic has
     /// `retention: done`, or it is a stream's message with a subject (from log format 3 on).
@@ -43,8 +43,8 @@ impl<'a> Row<'a> {
         self.key.map(|key| &**key)
     }
 
-    /// Returns whether the record is a job's result in `results.<queue>`, which counts as an ended job. These results
-    /// are the only rows that have both `is_light` and a time to live.
+    /// Returns whether the record is a job's result in `results.<queue>`. A stored result counts as an ended job. Only
+    /// results have both `is_light` and a time to live, so these two fields identify them.
     pub(super) fn is_result(&self) -> bool {
         self.is_light && self.ttl_ms > 0
     }

@@ -9,7 +9,8 @@ const SLOT_IN_USE_MESSAGE: &str = "a slot stays in use while somebody has its nu
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
     blocks: Vec<Block<T>>,
-    /// The blocks that were full and have a free slot again. The last block may have room without being listed.
+    /// The numbers of the blocks that were once full and now have a free slot. The last block can have free slots even
+    /// if it is not in this set.
     with_room: BTreeSet<usize>,
 }
 

@@ -35,7 +35,8 @@ impl RowTable {
             .flatten()
     }
 
-    /// Returns the newest record of each key within `offsets`, sorted by offset. Visits every key.
+    /// For each key, returns its newest record within the range `offsets`. The result is sorted by offset. The cost
+    /// grows with the number of keys in the table, because the search visits every key.
     pub(crate) fn newest_in(&self, offsets: Range<u64>) -> impl Iterator<Item = Row<'_>> {
         let keys = self.keys.starting_at(Bound::Unbounded);
         let mut newest: Vec<_> = keys

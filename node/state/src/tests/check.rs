@@ -1,4 +1,5 @@
-//! Tests that [`State::check`] passes for random logs, and names each invariant that a mutant breaks.
+//! Tests that [`State::check`] passes for random logs. Also tests that, when a mutant breaks an invariant, the check
+//! reports that invariant by name.
 
 use super::{random_log::RandomLog, *};
 use crate::mutant::Mutant;

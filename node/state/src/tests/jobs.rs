@@ -269,7 +269,7 @@ impl QueueFixture {
         self.state.topics.get(topic).map_or(0, Topic::records)
     }
 
-    /// Returns the ids that a search finds in steps of two jobs.
+    /// Searches the queue for jobs in `state`, two jobs per page, and returns the ids from all pages.
     fn listed_ids(&self, state: Option<JobStatus>) -> String {
         let (mut filter, mut ids, mut next) = (JobFilter::default(), Vec::new(), Some([u64::MAX; 3]));
         filter.state = state;

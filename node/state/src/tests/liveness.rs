@@ -1,9 +1,11 @@
 //! Tests liveness: that every job eventually ends. The other tests check safety.
 //!
-//! A random log mixes order, lanes, limits, crashing jobs, lost nodes and changes of settings. Meanwhile no job may be
-//! taken from a holder before its deadline. Then the faults stop, and one worker must bring every job to its end under
-//! the same order, lanes and limits. The log gets only the entries that a leader and that worker would append, so a
-//! missing wake-up is a failure, too.
+//! The test has two phases. In the fault phase, a random log mixes order, lanes, limits, crashing jobs, lost nodes and
+//! changes of settings. A member must not lose a job before the job's deadline.
+//!
+//! In the recovery phase, the faults stop, and one worker must finish every job under the same order, lanes and limits.
+//! The test appends only the entries that a real leader and that worker would append. So the test also fails if the
+//! state forgets to schedule a wake-up.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +62,7 @@ fn held_jobs(log: &RandomLog) -> HeldJobs {
     group.members().flat_map(of_member).collect()
 }
 
-/// Returns whether a record may take the job at `offset` from the holder `token`.
+/// Returns whether applying `record` is a valid reason for the holder `token` to lose the job at `offset`.
 fn may_take(record: &Record, offset: u64, token: u64) -> bool {
     match Command::classify(record) {
         Command::Work(op) => match op.action {
@@ -68,7 +70,8 @@ fn may_take(record: &Record, offset: u64, token: u64) -> bool {
             WorkAction::Leave { token: leaving, .. } => leaving == token,
             _ => false,
         },
-        // A group command may take the job, because it can acknowledge by offset or move the group.
+        // Any group command is a valid reason, because it can acknowledge the job by offset or move the group's
+        // position.
         Command::Group(_) => true,
         _ => false,
     }
@@ -149,8 +152,8 @@ impl RecoveryPhase {
         if self.worker != Worker::Nats {
             let mut changes = GroupChanges::default();
             changes.paused = Some(false);
-            // In half of the runs, use settings under which several crashing jobs wait at once. Random settings seldom
-            // have that effect.
+            // In half of the runs, choose settings that make several crashing jobs wait at the same time. Random
+            // settings seldom produce this situation.
             if self.log.one_in(2) {
                 (changes.max_deliveries, changes.backoff_ms) =
                     (Some(8), Some(vec![self.log.random_below(200)]));
@@ -170,8 +173,9 @@ impl RecoveryPhase {
                     lane: lane.clone(),
                     changes,
                 });
-                // If the lane is still paused, the request was refused because the lane does not currently exist. The
-                // only change that such a lane accepts is the removal of its settings, so reset them all.
+                // If the lane is still paused, the request was refused because the lane does not currently exist. For a
+                // lane that does not exist, the only accepted change is to remove its settings. So reset all of them to
+                // the defaults.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
                     self.apply_action(WorkAction::SetLane { lane, changes });
@@ -180,8 +184,8 @@ impl RecoveryPhase {
         }
     }
 
-    /// Does the work of the leader and of an operator: writes a due dead letter, and drops a dead letter that keeps its
-    /// key locked.
+    /// Acts as an operator or as the leader. If a dead letter keeps its key locked, drops that letter, as an operator
+    /// would. Otherwise writes a dead letter that is due, as the leader would.
     fn handle_dead_letters(&mut self) -> Option<()> {
         let consumer = self
             .consumer()

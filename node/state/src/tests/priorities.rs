@@ -53,7 +53,8 @@ impl Queue {
         self.state.apply(LogId { term: 1, index }, 1, change);
     }
 
-    /// Applies records, and then empty entries while something is due. Returns the number of entries.
+    /// Applies `records` as one entry. Then applies empty entries until no more work is due. Returns the total number
+    /// of entries.
     fn commit(&mut self, mut records: Vec<Record>) -> u64 {
         let clock_ms = self.clock_ms;
         let entries = (1..1_000).find(|_| {
@@ -137,7 +138,8 @@ impl Queue {
         self.apply_action(WorkAction::Answer { receipt, verdict });
     }
 
-    /// Fails every attempt, and returns the offset and the attempts of each job that then needs its dead letter.
+    /// Pulls and nacks jobs until none is left. Returns `(offset, attempts)` for each job that is then due to become a
+    /// dead letter.
     fn fail_all_attempts(&mut self) -> Vec<(u64, u64)> {
         while let [offset] = self.pull(1)[..] {
             self.answer(offset, NACK);

@@ -1,4 +1,5 @@
-//! Makes a random log that passes through the log formats and uses every part of the state. The same seed gives the same log.
+//! Generates a random log that switches through the log formats and exercises every part of the state. The same seed
+//! always produces the same log.
 
 mod jobs;
 mod single_jobs;
@@ -109,7 +110,8 @@ impl RandomLog {
         }
     }
 
-    /// Returns the group with one of [`NAMES`]. The first name stands for that of [`Self::group`].
+    /// Returns the key of the group `name` of `topic`. `name` is one of [`NAMES`]. The first of these names is a
+    /// placeholder for the name of [`Self::group`].
     fn group_named(&self, topic: &str, name: &str) -> Key {
         Key::group(topic, if name == NAMES[0] { &self.group.name } else { name })
     }
@@ -649,8 +651,8 @@ impl RandomLog {
             consumer.parked_jobs().next().map(|(letter, _)| letter),
         );
         let Some(offset) = due.map(|due| due.offset) else {
-            // Cap the offset at the topic's high watermark, because the broker never redrives a record that the topic
-            // has not had.
+            // Cap the offset at the topic's high watermark, because the broker never redrives an offset that has not
+            // been assigned yet.
             let any = Letter {
                 dead_offset: self.random_recent_offset(&key.dead_topic()),
                 offset: self

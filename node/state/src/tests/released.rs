@@ -15,7 +15,8 @@ fn checksum(log: RandomLog, format: u32) -> u32 {
         let applied = log.step();
         let grants: Vec<_> = applied.deliveries.iter().map(|of| &of.grants).collect();
         let told = format!("{:?} {grants:?} {:?}", applied.outcomes, applied.woken);
-        // The expected checksums were computed by the releases, whose `Debug` output has the name `Grant`.
+        // `DeliveryGrant` is called `Grant` in the releases that computed the expected checksums. Rename it in the
+        // `Debug` output, so that the checksums match.
         sum = crc32c::crc32c_append(sum, told.replace("DeliveryGrant", "Grant").as_bytes());
         if log.state.index.growing.is_empty() {
             sum = crc32c::crc32c_append(sum, &log.state.snapshot().encode().unwrap());

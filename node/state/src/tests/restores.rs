@@ -83,7 +83,9 @@ fn apply_due_entries(state: &mut State) {
     }
 }
 
-/// Restores with repeated requests and with restarts, while `step_ms` pass with each entry. Stops after `most` batches.
+/// Restores `export` into `target`. Sends every batch twice to check that the repeat is ignored, and reloads `target`
+/// from its snapshot after every fifth batch. The clock advances by `step_ms` for each attempt to apply a new batch.
+/// Fails with "stopped" if there are more than `most` batches.
 fn restore(
     export: &Export,
     records: &Records,
@@ -118,8 +120,8 @@ fn restore(
     Ok(())
 }
 
-/// Makes the topic `name` catch up at once with its deletions and expired `keep_done` periods. A restored topic does so
-/// immediately, whereas its original would notice them later.
+/// Makes the topic `name` process its pending deletions and expired `keep_done` periods now. A restored topic processes
+/// them immediately, but the original topic would do so only later, so the two would differ in a comparison.
 fn catch_up_with_deletions(state: &mut State, name: &str) {
     state.streams.reviews.insert(name.into(), 0);
     if let Some(number) = state.jobs.register_number(name) {
@@ -138,7 +140,8 @@ fn groups(state: &State, name: &str) -> Vec<Key> {
         .collect()
 }
 
-/// Returns what clients can learn of a topic, with its times counted from now.
+/// Describes everything that clients can observe about a topic, as lines of text. Times are relative to the state's
+/// current clock.
 fn describe(state: &State, name: &str) -> Vec<String> {
     let (now_ms, mut lines) = (state.clock_ms, Vec::new());
     let left = |due| {

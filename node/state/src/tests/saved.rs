@@ -7,8 +7,9 @@ fn saved_state_from(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
     SavedState::new(decoded.checkpoint, decoded.deltas, purpose).unwrap()
 }
 
-/// A cut replaces the oldest index files with a snapshot. The next file is a patch against the files that are now gone,
-/// so each patch must also apply to the state that is read from a snapshot.
+/// A cut replaces the oldest index files with a snapshot. The next file is a patch that was computed against those
+/// deleted files. So each patch must apply both to the state read from the earlier files and to the state read from a
+/// snapshot.
 #[test]
 fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
     for seed in 0..4 {

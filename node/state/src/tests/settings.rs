@@ -191,7 +191,8 @@ fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
     );
 }
 
-/// Regression test: a large record among purged small ones looked dead in its chunk, and was copied for ever.
+/// A large record among many purged small records must count as live after cleaning has copied it into a chunk.
+/// Otherwise cleaning would copy the record again and again.
 #[test]
 fn a_new_chunk_is_wholly_live() {
     let mut state = state_in_format_2(ClusterLimits::default());

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::sweeps::purgeable_per_entry;
 
-/// Returns a state with the stream `t`, which has a record for each key. Key 0 stands for none.
+/// Returns a state with the stream `t`, which holds one record for each item of `keys`. The item 0 produces a record
+/// without a key.
 fn state_with_keys(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
     let mut state = State::default();
     let switch = Change::Upkeep(step(ClusterLimits::default()));
@@ -74,7 +75,8 @@ fn purges() -> impl Strategy<Value = Record> {
     ]
 }
 
-/// Returns the offsets that stay after `purge`, without the code under test.
+/// Computes the offsets that should remain after `purge`. This is a reference implementation, independent of the code
+/// under test.
 fn offsets_after_purge(keys: &[u8], purge: &Record) -> Vec<u64> {
     let (filter, before, keep) = match (&purge.extras().topic_op, purge.extras().stream_op.as_deref()) {
         (Some(TopicAction::Purge { before, key }), _) => (

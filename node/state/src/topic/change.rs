@@ -1,6 +1,6 @@
-//! Adds records to a topic, and deletes them by its settings and on request.
+//! Adds records to a topic, and deletes records when the topic's settings or a request require it.
 //!
-//! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A record has either its own *row* in
+//! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A record either has its own *row* in
 //! the topic's table, or is part of a *span* of consecutive records (`topic.rs`).
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
@@ -15,13 +15,13 @@ const SPANS_PER_LIMIT: u64 = 1_024;
 /// sees that the key was deleted.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Maximum number of records or spans that one publish or change of settings deletes. If more must go, the topic
-/// becomes due at once ([`Topic::next_expiry_ms`]), and the next log entries continue the deletion. So a large deletion does
-/// not stall the node.
+/// Maximum number of records or spans that one publish or change of settings deletes, so that a large deletion does not
+/// stall the node. If more must be deleted, [`Topic::next_expiry_ms`] reports that the topic is due now, and the next
+/// log entries continue the deletion.
 const MAX_DELETIONS_AT_ONCE: u64 = 256;
 const MIN_DELETIONS_AT_ONCE: u64 = 2;
 
-/// When and how a record is added.
+/// The context of adding one record to a topic: its log entry, its time, and how to store it.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Arrival {
@@ -31,15 +31,15 @@ pub(crate) struct Arrival {
     pub clock_ms: u64,
     /// The cluster's total downtime up to the record's arrival.
     pub downtime_ms: u64,
-    /// Whether `downtime_ms` may be corrected later.
+    /// Whether `downtime_ms` is provisional. If so, a later entry can correct the time of the record.
     pub is_unsure: bool,
     /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `MIN_DELETIONS_AT_ONCE`
     /// old rows or spans to make room.
     pub is_out_of_work: bool,
     /// For a tombstone: whether the caller itself deletes the older records with the same key.
     pub sweeps_key: bool,
-    /// Whether to store the record as a *light* row (see [`Row::is_light`]). All light rows of one key together count
-    /// as one towards the limit of tracked records.
+    /// Whether to store the record as a *light* row (see [`Row::is_light`]). All light rows with the same key count as
+    /// a single record towards the limit of tracked records.
     pub is_light: bool,
     /// For an imported record, its age on the source server.
     pub age_ms: u64,
@@ -96,13 +96,14 @@ impl Topic {
         is_first
     }
 
-    /// Makes `last` the newest offset. The topic must have no record in the current log entry yet.
+    /// Skips offsets by setting the high watermark to `last`. Call this only before the current log entry has added a
+    /// record to the topic.
     pub(crate) fn skip_to(&mut self, last: u64) {
         self.high_watermark = last;
         self.remove_all(&[]);
     }
 
-    /// Deletes records, and moves the topic's start to the first one that is left.
+    /// Deletes the records at `offsets`, and moves `log_start_offset` to the oldest remaining record.
     pub(crate) fn remove_all(&mut self, offsets: &[u64]) {
         for offset in offsets {
             self.remove(*offset);
@@ -208,8 +209,8 @@ impl Topic {
             .min_by_key(|span| span.first)
     }
 
-    /// Returns `(records, bytes)` by which the topic exceeds `max_records` and `max_bytes`. Returns `None` if nothing
-    /// must be deleted.
+    /// Returns how far the topic exceeds `max_records` and `max_bytes`, as `(records, bytes)`. Returns `None` if
+    /// nothing must be deleted.
     pub(super) fn excess(&self) -> Option<(u64, u64)> {
         let bounds = self.settings().filter(|bounds| bounds.discard == Discard::Old)?;
         let records = bounds
@@ -220,8 +221,10 @@ impl Topic {
     }
 
     /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are
-    /// already met. Also does nothing and returns false while old values of keys are being deleted because
-    /// `keep_per_key` was lowered. That sweep may free enough room by itself.
+    /// already met.
+    ///
+    /// After `keep_per_key` was lowered, a sweep deletes the old values of keys. That sweep might free enough room by
+    /// itself, so while it runs, this function deletes nothing and returns false.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;
@@ -302,8 +305,9 @@ impl Topic {
         self.repeat(MAX_DELETIONS_AT_ONCE, Self::enforce_settings_step);
     }
 
-    /// Removes the topic's own settings, so that the cluster's retention applies again. `expired` is the last log entry
-    /// that the cluster's retention has expired. The topic's records up to that entry are deleted now.
+    /// Removes the topic's own settings, so that the cluster's retention applies again. Retention has already deleted
+    /// other topics' records up to the log entry `expired`. This topic now catches up and deletes its records up to
+    /// that entry.
     pub(crate) fn use_cluster_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {

@@ -30,7 +30,7 @@ pub(crate) enum DeletionCause {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeletionCounts {
-    /// The number of records that were purged, or replaced by a newer record of their key. The next field, `consumed`,
+    /// `cancelled` counts the records that were purged, or replaced by a newer record with the same key. `consumed`
     /// counts the records that were deleted because their consumers had finished them.
     cancelled: u64,
     consumed: u64,
@@ -41,13 +41,14 @@ pub(crate) struct DeletionCounts {
     /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
     /// deleted records.
     ended: PagedMap<u64, u64>,
-    /// The next offset at which the topic looks for done records to delete. This cursor skips an ended record that
-    /// another consumer still needs. Such a record is deleted when its last consumer is done.
+    /// The offset where the search for done records to delete continues. The cursor skips an ended record if another
+    /// consumer still needs it. The skipped record is deleted when its last consumer is done with it.
     cursor: u64,
-    /// A lower bound for when the job of the record at `cursor` ended, by the replicated clock. A record may be deleted
-    /// `keep_done_ms` after its job ended, so this value tells when the cursor next has work.
+    /// When the job of the record at `cursor` ended, by the replicated clock, or an earlier time. A record becomes due
+    /// for deletion `keep_done_ms` after its job ended. So the cursor normally has no work before `next_ms +
+    /// keep_done_ms`.
     next_ms: Option<u64>,
-    /// The ended records below this offset may be deleted even before `keep_done_ms` has passed.
+    /// Ended records below this offset are due for deletion without waiting for `keep_done_ms`.
     hurry_below: u64,
 }
 
@@ -121,8 +122,8 @@ impl Topic {
         [start..first, first..second, second..end]
     }
 
-    /// Counts a deletion of `removed` records. `displaced` says how many of them were deleted because of
-    /// `keep_per_key`.
+    /// Updates the deletion counts after `removed` records were deleted for `cause`. `displaced` is how many of these
+    /// records were deleted because of `keep_per_key`.
     pub(crate) fn count_deletion(
         &mut self,
         cause: DeletionCause,
@@ -155,8 +156,8 @@ impl Topic {
         self.effective_settings().retention == Retention::Done
     }
 
-    /// Estimates how many records are not ended yet. Returns 0 unless the topic has `retention: done`. The estimate
-    /// assumes one open record before each ended range, and one at every offset after the last range.
+    /// Estimates how many records are open, that is, not ended yet. Returns 0 unless the topic has `retention: done`.
+    /// The estimate counts one open record for each range of ended records, plus every offset after the last range.
     pub(crate) fn estimate_open_jobs(&self) -> u64 {
         let ended = self.deletion_counts().map(|ends| &ends.ended);
         let (ranges, last) = ended
@@ -260,7 +261,8 @@ impl Topic {
         Some(if is_urgent { 0 } else { due_ms })
     }
 
-    /// Moves the cursor that deletes done records back, if necessary, so that it visits the stored record at `offset`.
+    /// Makes sure that the search for done records will visit the stored record at `offset`. Moves the cursor back if
+    /// it has already passed that record.
     pub(crate) fn rewind_done_cursor(&mut self, offset: u64, lead_ms: u64) {
         let (stored_ms, ends) = (self.stored_ms(offset, lead_ms), self.deletion_counts_mut());
         ends.cursor = if ends.next_ms.is_some() {
@@ -315,11 +317,11 @@ impl Topic {
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
-    /// Deletes an ended record. Also drops the range of ended offsets around it, if no stored record is left in that
-    /// range.
+    /// Deletes an ended record. If that was the last stored record in its range of ended offsets, also drops the range.
     ///
-    /// A record without a table row can be deleted only when it is the topic's oldest, and stays marked as ended until
-    /// then. This affects records without a key that were stored before the topic got `retention: done`.
+    /// A record without a table row cannot be deleted until it is the topic's oldest record, so it stays marked as
+    /// ended until then. This happens only to records without a key that were stored before the topic got `retention:
+    /// done`.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
             return self.mark_ended(offset);
@@ -337,8 +339,9 @@ impl Topic {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// If an ended record has just become the topic's oldest record, makes the cursor check it again. A record in a
-    /// span can only be deleted once it is the oldest. `before` is the previous oldest offset.
+    /// If an ended record has just become the topic's oldest record, rewinds the cursor to that record. A record in a
+    /// span can be deleted only when it is the oldest, so the cursor might have passed it without deleting it. `before`
+    /// is the previous oldest offset.
     pub(crate) fn recheck_new_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {

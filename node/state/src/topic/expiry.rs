@@ -25,8 +25,8 @@ impl Topic {
             .get_or_insert(downtime_ms.cast_signed());
     }
 
-    /// Sets the clock of an empty topic 35 years (2^40 ms) ahead. Records from before the cluster began can then be
-    /// given a time on that clock without going below zero.
+    /// Sets the clock of an empty topic 35 years (2^40 ms) ahead. Records that are older than the cluster then still
+    /// get a non-negative time on that clock.
     pub(crate) fn allow_old_records(&mut self, downtime_ms: u64) {
         self.rare_mut().uncounted_ms = Some(downtime_ms.cast_signed() - (1 << 40));
     }
@@ -44,7 +44,7 @@ impl Topic {
     ///
     /// - The topic has a message that never expires. Later records then expire from the middle of the topic, and only a
     ///   record with a row can be deleted there.
-    /// - `is_unsure` is true, so the record's date may have to be corrected later. The correction requires a row.
+    /// - `is_unsure` is true: the record's time is provisional. Only the time in a row can be corrected later.
     pub(crate) fn needs_row(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
@@ -85,9 +85,13 @@ impl Topic {
         Some(stored_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::next_expiry_ms`]. Older records of the same key may have to be deleted first.
-    /// If `in_steps` is true, each call deletes only one such older record. Returns the key for which a NATS stream may
-    /// need a delete marker, see [`delete_marker_key`].
+    /// Deletes the records that expire at [`Self::next_expiry_ms`].
+    ///
+    /// If the key's older records must be deleted too, they are deleted first. With `in_steps`, each call deletes only
+    /// one of these older records.
+    ///
+    /// Returns the expired record's key if a NATS stream might have to publish a delete marker for it, see
+    /// [`delete_marker_key`].
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_settings_step() {
             return None;
@@ -134,8 +138,8 @@ impl Topic {
     }
 }
 
-/// Returns the key for which a NATS stream may publish a delete marker when `row` expires. Returns `None` if the row is
-/// itself a marker.
+/// Returns the key of the expiring `row`, so that a NATS stream can publish a delete marker for that key. Returns
+/// `None` if the row has no key or is itself a marker.
 fn delete_marker_key(row: Row<'_>) -> Option<Arc<str>> {
     row.key.filter(|_| row.life != Life::Marker).cloned()
 }

@@ -35,7 +35,8 @@ wire! { Compact:
     struct RunRange { first, count }
 }
 
-/// The baseline for encoding a topic: only changes after this point are written. It is the start of an index segment.
+/// The starting point for encoding a topic's changes, which is the start of an index segment. Only later changes are
+/// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EncodingBaseline {
     pub segment: u64,
@@ -149,8 +150,8 @@ impl Topic {
         let first_bytes = reader.varint_u32("first span")?;
         self.read_lists(reader)?;
         self.trim(start);
-        // Overwrite the first span's size with the saved size. Each trim rounds a span's size, so the single trim above
-        // can give another result than the several trims on the node that saved the topic.
+        // Overwrite the first span's size with the saved size. Each trim rounds a span's size. The node that saved the
+        // topic might have trimmed several times, but the code above trims only once, so the two sizes can differ.
         if let Some(span) = self.spans.front_mut().filter(|span| span.first == start) {
             self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
             span.bytes = first_bytes;
@@ -173,16 +174,16 @@ impl Topic {
         Ok(())
     }
 
-    /// Builds a topic from a file of log format 1. `records` describes the topic's records in one index segment. `None`
-    /// gives a topic without records.
+    /// Builds a topic from a file of log format 1. `records` describes the topic's records in one index segment. If
+    /// `records` is `None`, the topic is empty.
     pub(crate) fn from_format_1(end: &TopicEnd, records: Option<(&SegmentMeta, &SegmentTopic)>) -> Self {
         let mut topic = Self {
             high_watermark: end.high_watermark,
             last_log_index: end.last_log_index,
             ..Self::default()
         };
-        // A segment's file does not store `log_start_offset`. For a topic with records, leave the field at 0, which
-        // makes `read_changes` keep the previous value.
+        // A segment's file does not store `log_start_offset`. If the topic has records, leave the field at 0.
+        // `read_changes` then keeps the previous value.
         let Some((meta, records)) = records else {
             topic.log_start_offset = end.high_watermark + 1;
             return topic;
@@ -203,8 +204,9 @@ impl Topic {
         topic
     }
 
-    /// Sets the time of the newest span to `clock_ms`, the time at which its segment is sealed. Files of format 1 store
-    /// only this time, and reading the files must give the same state as applying the log.
+    /// Sets the time of the newest span to `clock_ms`, the time when its segment is sealed. Files of format 1 store
+    /// only the sealing time. So applying the log must use that time too, or it would produce a different state than
+    /// reading the files.
     pub(crate) fn set_newest_span_time(&mut self, clock_ms: u64) {
         if let Some(span) = self.spans.back_mut() {
             span.clock_ms = clock_ms;

@@ -21,11 +21,13 @@ pub struct SegmentRange {
 }
 
 /// A range of the topic's offsets that cleaning has copied into one chunk. The range starts after the previous run's
-/// `last_offset`. A record in the topic's key table needs no run, because its row stores its address.
+/// `last_offset`. Only records in spans need runs. A record with a row in the topic's table is found through the
+/// address in that row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
-    /// A log index that the chunk covers. It stays valid when the chunk is copied again.
+    /// A log index that the chunk covers, used to look up the chunk. The lookup still works after cleaning has copied
+    /// the chunk again.
     pub log_index: u64,
 }
 
@@ -88,15 +90,16 @@ impl Topic {
         runs.get(runs.partition_point(|run| run.last_offset < offset))
     }
 
-    /// Returns an address for looking up the chunk of the record at `offset`. Returns `None` if the record is known not
-    /// to be in a chunk.
+    /// Returns the log index to use for looking up the chunk that holds the record at `offset`. The result does not
+    /// guarantee that such a chunk exists. `None` means that the record is certainly not in a chunk.
     pub(crate) fn chunk_address(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.log_index)
             .or_else(|| Some(self.copied_run(offset)?.log_index))
     }
 
-    /// Notes that cleaning has copied the record at `offset` into a chunk. `log_index` is the chunk's first address.
+    /// Updates the `copied` runs after cleaning has copied the record at `offset` into a chunk, so that readers can
+    /// find the record there. `log_index` is the chunk's first address.
     pub(crate) fn record_chunk_copy(&mut self, offset: u64, log_index: u64) {
         let runs = &mut self.rare_mut().copied;
         match runs.last_mut().filter(|run| run.log_index == log_index) {
@@ -147,9 +150,9 @@ impl Topic {
         );
     }
 
-    /// Tells cleaning where the topic's live records are, from the offset `start` on. Calls `report(location in the
-    /// log, weight)` for each table row or range of records. Stops after `limit` rows or spans, and then returns the
-    /// offset at which to continue.
+    /// Reports where the topic's live records are in the log, from the offset `start` on. Cleaning uses this
+    /// information. Calls `report(location, weight)` for each table row or range of records. Stops after `limit` rows
+    /// or spans, and then returns the `start` for the next call.
     pub(crate) fn report_live_records(
         &self,
         start: u64,

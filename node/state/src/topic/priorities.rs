@@ -1,8 +1,8 @@
 //! Finds and counts the records of one priority.
 //!
-//! The default priority, 0, has no index. Building one when the first job with another priority arrives would delay
-//! that job until the whole backlog is indexed. Instead, records of priority 0 are counted by subtracting the other
-//! priorities from the total.
+//! The default priority, 0, has no index. Its records are counted by subtracting the other priorities from the total.
+//! An index for priority 0 would have to be built when the first job with another priority arrives, and that job would
+//! wait until the whole backlog is indexed.
 
 use std::{iter::successors, ops::Range};
 
@@ -75,8 +75,8 @@ impl Topic {
             }
             from = next + 1;
         }
-        // Find the first record of priority 0: double the range until it contains such a record, then halve it
-        // repeatedly.
+        // Find the first record of priority 0 by exponential search: double the range until its count of priority-0
+        // records is not 0, then bisect the range.
         let has_one =
             |from: u64, length: u64| self.count_records_in(subset, Some(0), from..end.min(from + length)) > 0;
         let mut lengths = successors(Some(1), |length| (from + length < end).then(|| length * 2));

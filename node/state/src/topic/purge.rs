@@ -1,13 +1,13 @@
-//! Deletes the records that a purge selects, in steps of a bounded size. The oldest go first, so that an older value of a
-//! key never becomes current again.
+//! Deletes the records that a purge selects, in steps of a bounded size. The oldest records are deleted first.
+//! Otherwise an older value of a key could become the current value between two steps.
 
 use wiber_protocol::pattern::Pattern;
 
 use super::Topic;
 use crate::{Filter, RowTable};
 
-/// Returns the maximum number of keys for which a purge looks up records by key. With more keys, the purge scans every
-/// row.
+/// Returns the threshold between the two ways to purge. If a purge selects at most this many keys, it looks up their
+/// records by key. With more keys, it scans every row.
 fn max_key_lookups() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 1_024 }
 }
@@ -43,7 +43,8 @@ pub(crate) enum Keys {
     Matching(Pattern),
 }
 
-/// The remaining part of a purge: the selected records in `next..before`, except the newest `keep` of them.
+/// The remaining work of a purge: to delete the records in `next..before` that match `keys`, except the newest `keep`
+/// of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Purge {
     pub keys: Keys,
@@ -93,8 +94,7 @@ impl Topic {
         Some(selected.saturating_sub(purge.keep))
     }
 
-    /// Returns whether the purge must handle more than `records` rows individually, either to delete or to examine
-    /// them.
+    /// Returns whether the purge must delete or examine more than `records` rows one by one.
     pub(crate) fn purges_more_than(&self, purge: &Purge, records: u64) -> bool {
         let Some(table) = self.table().filter(|table| table.records() > records) else {
             return false;
@@ -112,7 +112,8 @@ impl Topic {
     }
 
     /// Continues a purge until the budget `work` is used up. Returns whether the purge is complete. `filter_work` is
-    /// the extra cost of each visited row. If the purge replaces the whole table, the old table goes to `garbage`.
+    /// the extra cost of each visited row. If the purge replaces the whole table, the old table is added to `garbage`,
+    /// to be freed later.
     pub(crate) fn purge_some(
         &mut self,
         purge: &mut Purge,

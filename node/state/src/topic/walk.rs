@@ -85,9 +85,9 @@ impl Topic {
         }
     }
 
-    /// Returns `(key, versions)` for each key that begins with the literal prefix of `filter`, in sorted order,
-    /// starting after the key `after`. `versions` has the offsets of the key's records, or is `None` if the key does
-    /// not match the whole filter.
+    /// Iterates in sorted order over the keys that begin with the literal prefix of `filter`, starting after the key
+    /// `after`. Yields `(key, versions)`. If the key matches the whole filter, `versions` holds the offsets of the
+    /// key's records. Otherwise `versions` is `None`.
     pub fn keys_matching<'a>(
         &'a self,
         filter: &'a Pattern,
@@ -117,8 +117,8 @@ impl Topic {
         self.spans.back().map(|span| span.end() - 1)
     }
 
-    /// Returns the offset that is `count` stored records before the offset `before`. With `Filter::Key`, only that
-    /// key's records count. Returns the topic's start if there are too few records.
+    /// Steps back `count` stored records from the offset `before`, and returns the offset that it reaches. With
+    /// `Filter::Key`, only that key's records count. Returns the topic's start if there are too few records.
     pub fn offset_back(&self, before: u64, count: u64, filter: Filter<'_>) -> u64 {
         let before = before.min(self.high_watermark + 1);
         let steps = usize::try_from(count).unwrap_or(usize::MAX);

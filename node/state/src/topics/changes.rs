@@ -100,8 +100,8 @@ impl Topics {
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
             topic.undelete();
-            // Exempt a conversation's topic from the cluster's `retention`. Giving it default settings is enough,
-            // because `retention` skips every topic that has settings.
+            // Exempt a conversation's topic from the cluster's `retention`. `retention` skips every topic that has its
+            // own settings, so it is enough to assign the default settings.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
                 topic.configure(TopicPolicy::default());
             }
@@ -156,8 +156,8 @@ impl Topics {
             .extend(table.and_then(|table| table.drop_lanes(is_needed)));
     }
 
-    /// Takes the discarded tables of purged topics. The caller must drop them outside the state's lock, because freeing
-    /// millions of rows takes seconds.
+    /// Removes and returns the discarded tables of purged topics. The caller must drop them outside the state's lock,
+    /// because freeing millions of rows takes seconds.
     pub fn take_garbage(&mut self) -> Vec<RowTable> {
         std::mem::take(&mut self.garbage)
     }
@@ -170,11 +170,11 @@ impl Topics {
         std::mem::take(&mut self.losses)
     }
 
-    /// Runs `change` on the topics from the name `first` on. Stops when `change` returns false, and returns that
-    /// topic's name.
+    /// Runs `change` on each topic in name order, starting at `first`. Stops when `change` returns false, and returns
+    /// that topic's name.
     ///
-    /// The topics are not marked for saving. So use this only for a change that is made again when a [`crate::Delta`]
-    /// is loaded.
+    /// The topics are not marked as changed, so the change is not saved with the index segment. Use this only for a
+    /// change that is repeated when a [`crate::Delta`] is loaded.
     pub(crate) fn edit_from(
         &mut self,
         first: &str,

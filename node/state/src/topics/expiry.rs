@@ -48,7 +48,8 @@ impl Topics {
             .min()
     }
 
-    /// Returns the time of the replicated clock at which the next record expires or a deleted topic is forgotten.
+    /// Returns when the next record expires or the next deleted topic must be forgotten, whichever is earlier. The time
+    /// is by the replicated clock.
     pub(crate) fn due_ms(&self, downtime_ms: u64) -> Option<u64> {
         let forgotten = self
             .summary
@@ -62,8 +63,8 @@ impl Topics {
             .min()
     }
 
-    /// Deletes the next records that have expired by `clock_ms`. Returns `(topic, key)`. `key` is set if the expiry may
-    /// call for a NATS delete marker for that key.
+    /// Deletes the next records that have expired by `clock_ms`. Returns `(topic, key)`. `key` is set if a NATS stream
+    /// might have to publish a delete marker for the expired record's key.
     pub(crate) fn expire_next(
         &mut self,
         clock_ms: u64,
@@ -79,8 +80,9 @@ impl Topics {
         Some((name, row))
     }
 
-    /// Forgets the topic that was deleted longest ago, and returns its name. Does so only after `DELETED_TOPIC_TTL_MS`, or
-    /// if more than `limit` deleted topics are remembered.
+    /// Forgets the topic that was deleted longest ago, and returns its name. The topic is forgotten only if
+    /// `DELETED_TOPIC_TTL_MS` has passed since its deletion, or if more than `limit` deleted topics are remembered.
+    /// Otherwise returns `None`.
     pub(crate) fn forget_oldest_deleted(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
         let deleted = &self.summary.deleted;
         let (deleted_ms, name) = deleted.first()?;

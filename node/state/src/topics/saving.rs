@@ -6,7 +6,7 @@ use wiber_protocol::codec::put_bytes;
 use super::Topics;
 use crate::{Topic, topic::EncodingBaseline};
 
-/// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
+/// Encodes the changes to a topic. `topic` is `None` if the topic was deleted and the state has since forgotten it.
 pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: EncodingBaseline) {
     put_bytes(out, name.as_bytes());
     out.put_u8(u8::from(topic.is_some()));
@@ -22,8 +22,10 @@ impl Topics {
     }
 
     /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
-    /// the segment's table of runs. `rounded_ms` is set only in log format 1, where it is the replicated clock's time
-    /// to pass to [`Topic::set_newest_span_time`].
+    /// the segment's table of runs.
+    ///
+    /// `rounded_ms` is set only in log format 1. It is the current time of the replicated clock, and is passed to
+    /// [`Topic::set_newest_span_time`].
     pub(crate) fn seal(
         &mut self,
         since: EncodingBaseline,

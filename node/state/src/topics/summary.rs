@@ -28,7 +28,7 @@ pub struct Totals {
     pub(crate) encoded_bytes: u64,
 }
 
-/// The values under which the [`Summary`] counts and indexes one topic.
+/// One topic's contribution to the [`Summary`]: its share of the totals, and its sort keys in the sorted sets.
 #[derive(Clone, Copy, Default)]
 pub(super) struct SummaryRow {
     totals: Totals,
@@ -46,8 +46,9 @@ pub(super) struct Summary {
     pub totals: Totals,
     /// The topics whose records expire, by the time of the next expiry.
     pub due: BTreeSet<(u64, Arc<str>)>,
-    /// The topics whose records expire by cluster time, sorted by their next expiry. Unlike in `due`, each time is the
-    /// replicated clock plus the cluster's total downtime.
+    /// The topics whose records expire by cluster time, sorted by their next expiry. The times in this set include the
+    /// cluster's total downtime. Subtract the downtime to compare them with the times in `due`, which use the
+    /// replicated clock.
     pub aged: BTreeSet<(u64, Arc<str>)>,
     /// The topics that keep done records, sorted by when their next done record is due for deletion.
     pub done: BTreeSet<(u64, Arc<str>)>,
@@ -64,8 +65,8 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn from_topic(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.next_expiry_ms(), topic.uncounted_downtime_ms());
-        // Leave the hidden topic of job notes out of the record count. The hidden topic of read markers stays in the
-        // count, to agree with older versions: they do not know read markers, and count them as ordinary records.
+        // Do not count the records of the hidden topic of job notes. Do count those of the hidden topic of read
+        // markers: older versions treat read markers as ordinary records, and all versions must compute the same count.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

@@ -32,7 +32,7 @@ use crate::{
 #[error(transparent)]
 struct SuspectSegment(io::Error);
 
-/// Returns whether a read failed because of damage, so that it may succeed after a repair.
+/// Returns whether a read failed because a file is damaged. If so, the read can be retried after the file is repaired.
 pub fn is_damage(error: &io::Error) -> bool {
     error
         .get_ref()
@@ -63,8 +63,9 @@ impl Log {
             .find_map(|segment| segment.suspicion.clone())
     }
 
-    /// Marks the segment with the entry `index` as suspect (possibly damaged), and returns the error for the reader.
-    /// Marks nothing if the log was truncated or purged after `generation`, because that explains the error.
+    /// Marks the segment that contains the entry `index` as suspect (possibly damaged), and returns the error to pass
+    /// to the reader. If the log was truncated or purged since `generation`, the read probably failed for that reason,
+    /// so the segment is not marked.
     pub(super) fn mark_suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
         let newly_suspect = {
             let state = &mut self.inner.shared.lock().state;
@@ -77,8 +78,8 @@ impl Log {
                 segment_path(&self.inner.dir, segment.base_index)
             })
         };
-        // Delete the summary, so that the next start checks this segment. A starting node has more ways to handle damage
-        // than a running node.
+        // Delete the summary, so that the node scans this segment at its next start. A node can repair more kinds of
+        // damage while starting than while running.
         if let Some(path) = newly_suspect.filter(|_| self.inner.options.unchecked_below.is_some())
             && let Err(error) = summary::remove(&*self.inner.disk, &path)
         {
@@ -90,8 +91,9 @@ impl Log {
         io::Error::new(error.kind(), SuspectSegment(error))
     }
 
-    /// Checks about `max_bytes` of flushed entries in the files, from the index `from` on. If it finds damage,
-    /// [`Log::damage`] reports it, and the returned next index is in the following segment. May block.
+    /// Verifies about `max_bytes` of flushed entries on disk, starting at the index `from`. If a segment is damaged,
+    /// [`Log::damage`] reports the error from then on, and the returned `next` index skips the rest of that segment.
+    /// Can block on disk reads.
     pub fn scrub(&self, from: u64, max_bytes: usize) -> ScrubProgress {
         let (generation, from, segment) = {
             let state = &self.inner.shared.lock().state;
@@ -173,8 +175,8 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // Add the frame positions that the scan found to the sparse index. The scan skips damage in purged
-                // entries, so a reader that starts at one of these positions gets past that damage too.
+                // Add the frame positions that the scan found to the sparse index. The scan skips over damage in purged
+                // entries. With these positions, a reader can start after the damage instead of running into it.
                 known.add_points_of(&scanned);
             }
         }
@@ -206,8 +208,8 @@ impl Log {
             .transpose()
     }
 
-    /// Writes a patch, and sets `is_written` before it calls `done`. Writes nothing if the log was truncated or purged
-    /// after the gap was found, or if the disk is full.
+    /// Writes a patch. If the patch was written, sets `is_written` before calling `done`. The patch is not written if
+    /// the log was truncated or purged after the gap was found, or if the disk is full.
     pub fn patch(&self, patch: Patch, is_written: Arc<AtomicBool>, done: Done) {
         self.queue_command(done, |_, done| Task::Patch {
             patch: Box::new(patch),

@@ -1,4 +1,5 @@
-//! Provides *marks*: hashes of the log up to an index, with which two nodes compare their logs without sending entries.
+//! Provides *marks*. A mark is a hash of the log up to an index. Two nodes exchange marks to compare their logs without
+//! sending entries.
 
 use std::io;
 
@@ -10,8 +11,8 @@ use crate::{
 };
 
 impl Log {
-    /// Returns the mark of the entry at `index`, or `None` if the entry is not on disk. The last purged entry may still
-    /// have a mark. May block, but reads only the headers near the entry.
+    /// Returns the mark of the entry at `index`, or `None` if the entry is not on disk. The mark of the last purged
+    /// entry is sometimes still available. Can block on disk reads, but reads only the headers near the entry.
     pub fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
         loop {
             let (generation, segment) = self.segment_for_mark(index);
@@ -31,11 +32,11 @@ impl Log {
         }
     }
 
-    /// Makes the log continue the chain of hashes of another log, so that the two logs can still be compared. This has
-    /// an effect only if the next purge deletes all entries and ends at the entry of `mark`, as it does after a
-    /// snapshot.
+    /// Sets the hash that the log continues from after it is emptied. `mark` comes from another log, so the two logs
+    /// stay comparable. This has an effect only if the next purge deletes all entries and ends at the index of `mark`.
+    /// Installing a snapshot causes such a purge.
     ///
-    /// If the process ends before the purge is on disk, the log starts a chain of its own instead.
+    /// If the process ends before the purge is on disk, the log starts a new chain of hashes instead.
     pub fn continue_chain(&self, mark: Mark) {
         self.inner.shared.lock().next_chain = Some(mark);
     }
@@ -45,8 +46,8 @@ impl Log {
         let state = &locked.state;
         let is_kept = index.saturating_add(1) >= state.first_index;
         let is_flushed = state.flushed_index().is_some_and(|flushed| index <= flushed);
-        // Find the segment that contains the entry. The entry just before the first segment is in no segment, but that
-        // segment's header stores its mark. So use the first segment for that entry.
+        // Find the segment that contains the entry. Special case: the entry just before the first segment is in no
+        // segment, but its mark is in the first segment's header. So use the first segment for that entry.
         let segment = match position_of(&state.segments, index) {
             Some(at) => state.segments.get(at),
             None => state

@@ -1,8 +1,8 @@
 //! Finds damage in the small files: the vote, the log's start, the commit position and the segment summaries. Rewrites
 //! damaged files from memory.
 //!
-//! The caller's thread reads each file from disk into the page cache. The writer then checks the cached content,
-//! because only the writer knows what the file must contain at that moment.
+//! The work is split between two threads. The caller's thread does the slow read from disk into the page cache. The
+//! writer then compares the cached content, because only the writer has the file's expected content at that moment.
 
 use std::{path::Path, sync::Arc};
 
@@ -83,8 +83,9 @@ impl Writer {
         if summary::read_summary_body(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // Rewrite the summary. Report a repair only if the write succeeded and the summary was expected to exist. A
-        // failed write is not reported as damage, because the log can be opened without a summary.
+        // Rewrite the summary. Report a repair only if the write succeeded and `lacks_summary` was false, that is, the
+        // summary should have existed. If the write fails, report nothing, because the log can be opened without a
+        // summary.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

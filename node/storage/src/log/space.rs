@@ -15,7 +15,7 @@ use crate::{
 pub struct Reserved {
     /// The reserved space that was left at the last check.
     pub spare_bytes: u64,
-    /// The disk counts as full while less reserved space than this is left.
+    /// The target size of the reservation. The disk counts as full while less reserved space than this is left.
     pub wanted_bytes: u64,
     /// The part of `wanted_bytes` that is still available for the entries that cleaning copies.
     pub unspent_bytes: u64,
@@ -35,8 +35,8 @@ impl Drop for ReserveLoan {
 }
 
 impl Log {
-    /// Returns false if the disk is full. Appends then use up the log's reserved space, so callers should refuse every
-    /// new entry that they can refuse. The log checks a full disk again every second.
+    /// Returns false if the disk is full. Appends then consume the log's reserved space, so callers should append only
+    /// essential entries and reject the rest. While the disk is full, the log checks for free space every second.
     pub fn has_disk_space(&self) -> bool {
         self.inner.shared.lock().has_disk_space
     }
@@ -46,14 +46,16 @@ impl Log {
         self.inner.options.reserve_bytes
     }
 
-    /// Keeps `bytes` of disk space reserved in addition to [`Self::reserve_bytes`], from the next write on. The disk
-    /// counts as full while it lacks the space.
+    /// Reserves `bytes` of disk space in addition to [`Self::reserve_bytes`], starting with the next write. If the disk
+    /// cannot provide this extra space, it counts as full.
     pub fn reserve_extra(&self, bytes: u64) {
         self.inner.shared.lock().demand.extra_bytes = bytes;
     }
 
-    /// Keeps a further `bytes` reserved for copies of old entries, which are announced with [`Self::note_copy`]. The
-    /// log normally reserves some slack beyond what it needs. If `is_scarce` is true, it reserves much less slack.
+    /// Keeps another `bytes` reserved for the copies of old entries that cleaning appends. Report each copy with
+    /// [`Self::note_copy`].
+    ///
+    /// The log normally reserves some slack beyond what it needs. If `is_scarce` is true, it reserves much less slack.
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();
@@ -66,8 +68,8 @@ impl Log {
         }
     }
 
-    /// Announces that the next `bytes` bytes to be appended are copies of old entries. Once the copies are written, the
-    /// same amount of old files can be deleted.
+    /// Counts the next `bytes` appended bytes as copies of old entries, so that they are charged to the space reserved
+    /// for copies. Once the copies are written, the same amount of old files can be deleted.
     pub fn note_copy(&self, bytes: u64) {
         self.inner.shared.lock().demand.copied_bytes += bytes;
     }

@@ -1,7 +1,8 @@
-//! Raises the version of a log's files, so that programs that cannot read its new entries refuse the whole folder.
+//! Raises the version of a log's files. An older program that cannot read the new entries then refuses to open the
+//! folder.
 //!
-//! The file `start` determines the version. Storing the version only in segments would not work: a truncation deletes the
-//! newest segments, and a full disk has no space for a new one.
+//! The version is stored in the file `start`. Storing it only in segments would not work: a truncation can delete the
+//! newest segments, and a full disk has no space for a new segment.
 
 use super::Log;
 use crate::{
@@ -39,8 +40,8 @@ impl Writer {
         // Write both slots, so that damage to one slot does not bring the old version back.
         self.save_start(self.start)?;
         self.save_start(self.start)?;
-        // Start a new segment with the new version, unless the current segment is empty. The successor of an empty
-        // segment would have the same file name.
+        // Start a new segment, so that its header has the new version. Skip this if the current segment is empty,
+        // because the new segment would have the same first index and therefore the same file name.
         if before < version && self.tail.len_bytes() > SEGMENT_HEADER_BYTES as u64 {
             self.roll()?;
         }

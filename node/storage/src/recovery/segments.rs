@@ -33,7 +33,8 @@ pub(super) struct Examiner<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct TornSegment {
     pub(super) base: u64,
-    /// Whether the file is longer than a header. If so, its header had already been flushed.
+    /// Whether the file is longer than a header. Frames are written only after the header is flushed, so in a longer
+    /// file the header must have been valid once.
     had_frames: bool,
 }
 
@@ -45,13 +46,14 @@ pub(super) struct ExaminedSegments {
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     pub(super) cut_bytes: u64,
     pub(super) lost: Option<LostTail>,
-    /// The indexes into the list of segments of the sealed segments that had to be scanned, because they have no usable
-    /// summary.
+    /// The positions in the list of segments of those sealed segments that have no usable summary. They had to be
+    /// scanned.
     pub(super) unsummarised: Vec<usize>,
 }
 
 impl Examiner<'_> {
-    /// Returns the last segment if a crash interrupted its creation. The log's first segment is always complete.
+    /// Returns the last segment if it is torn: it has neither a valid header nor a valid frame, as after a crash during
+    /// its creation. Returns `None` if the log has only one segment, because the first segment is always complete.
     pub(super) fn find_torn(&self, bases: &[u64]) -> Result<Option<TornSegment>, OpenError> {
         let Some((&base, [_, ..])) = bases.split_last() else {
             return Ok(None);
@@ -99,11 +101,11 @@ impl Examiner<'_> {
             }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
             let scanned = scanned.map_err(io_error_mapper("read", window.path()))?;
-            // A segment is flushed before the next one is created. So this segment must contain all entries up to the
-            // start of the next one, even if that one is torn.
+            // A segment is flushed before the next segment is created. So this segment must contain all entries up to
+            // the start of the next segment, even if the next segment is torn.
             //
-            // The exception is a torn segment that begins at the log's start. A crash then interrupted the emptying of
-            // the log, and the old entries are not needed.
+            // The exception is a torn segment that begins at the log's start. In that case the crash happened while the
+            // log was being emptied, and the old entries are not needed.
             let torn = torn
                 .map(|torn| torn.base)
                 .filter(|base| *base != self.start.first_index);
@@ -211,8 +213,8 @@ impl Examiner<'_> {
         Err(self.damage_error(&path, 0, mismatch, before.map(|(segment, _)| segment), gap))
     }
 
-    /// Checks that a segment has all entries that are known to have been flushed. The evidence comes from later frames, or
-    /// from the segment that starts at `next`.
+    /// Checks that a segment is not missing any entry that was flushed. An entry was flushed if it is below the
+    /// `flushed_end` of a later frame, or below `next`, the first index of the next segment.
     fn check_end(
         &self,
         segment: &Segment,
@@ -238,7 +240,7 @@ impl Examiner<'_> {
         Err(self.missing_entries_error(segment, scanned, window, mismatch, end))
     }
 
-    /// Checks that the last segment has all entries that were flushed according to the other files.
+    /// Checks that the last segment is not missing any entry that the files `start` and `committed` record as flushed.
     fn check_durable(
         &self,
         segment: &Segment,

@@ -1,5 +1,5 @@
-//! Tests that a log survives power failures at any moment, even during recovery. Only the newest commands may be lost,
-//! and only if they were not acknowledged.
+//! Tests that a log survives power failures at any moment, even during recovery. A power failure is allowed to lose
+//! only the newest commands, and only if they were not acknowledged.
 
 #![allow(clippy::cast_possible_truncation, reason = "test values are small")]
 
@@ -42,7 +42,8 @@ impl LogContents {
         }
     }
 
-    /// Returns whether a log may look like this after a crash during `command`. `before` is the log before the command.
+    /// Returns whether `self` is an acceptable state of the log after a crash during `command`. `before` is the log
+    /// before the command.
     fn is_possible_after_crash(&self, before: &LogContents, command: &Command) -> bool {
         let mut after = before.clone();
         after.apply(command);
@@ -86,7 +87,8 @@ struct PowerCycle {
     steps: Vec<Step>,
     power_after: u64,
     crash_seed: u64,
-    /// The power also fails during recovery, after this number of disk operations. Each value is for one recovery.
+    /// Further power failures during recovery. The n-th value is the number of disk operations that the n-th recovery
+    /// completes before the power fails.
     recovery_power_after: Vec<u64>,
 }
 
@@ -117,7 +119,7 @@ fn cycle() -> impl Strategy<Value = PowerCycle> {
     )
 }
 
-/// Runs one log through several power failures, and keeps track of what the log may contain.
+/// Runs one log through several power failures, and tracks which contents are acceptable after each.
 struct Model {
     disk: MemoryDisk,
     hot_tail_bytes: usize,

@@ -69,7 +69,8 @@ fn the_extra_reserve_survives_a_full_disk_and_moves_into_new_segments() {
     assert_eq!(driven.read_all(), entries(0..next + 150, 1, 500));
 }
 
-/// A node that restarts on a full disk reserves 0 bytes. That must succeed, although Linux refuses such a request.
+/// A node that restarts on a full disk reserves 0 bytes. Linux rejects a reservation of 0 bytes, but `reserve(0)` must
+/// still succeed.
 #[test]
 fn a_file_can_reserve_no_space() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,8 +143,9 @@ fn a_log_that_is_emptied_on_a_full_disk_continues_without_reserved_space() {
     assert_eq!(driven.read_all(), entries(100..102, 2, 500));
 }
 
-/// Installing a snapshot that is newer than the log must create the new segment only once, even if both the disk and
-/// the last segment are full.
+/// A purge beyond the log's end, as when a snapshot is installed, starts a new segment. Here the disk and the last
+/// segment are both full, so the writer is already waiting to start a segment. It must not create the same segment
+/// twice.
 #[test]
 fn emptying_a_log_also_replaces_a_full_segment() {
     let disk = MemoryDisk::new();
@@ -181,8 +183,8 @@ fn closed_segments_release_their_reserved_space() {
     let disk = MemoryDisk::new();
     let mut driven = DrivenLog::open(&disk, options_with_reserve(2_000)).unwrap();
     disk.set_free_bytes(Some(70_000));
-    // Each entry gets a segment of its own. An open segment reserves up to 20,000 bytes, so ten open segments would not
-    // fit on the disk.
+    // Each entry gets a segment of its own, and each segment reserves up to 20,000 bytes. So the ten segments fit on
+    // the disk only if closed segments release their reserved space.
     for index in 0..10 {
         driven.store(entries(index..index + 1, 1, 1_500));
     }
@@ -222,7 +224,7 @@ fn full_copy_on_write_disk(observer: Arc<RecordingObserver>) -> (MemoryDisk, Dri
     (disk, driven)
 }
 
-/// On a full btrfs disk, the log may be unable to overwrite its reserved space. The log must then wait instead of
+/// On a full btrfs disk, even a write into reserved space can fail. The log must then wait for free space instead of
 /// failing.
 #[test]
 fn a_log_that_cannot_overwrite_waits_for_free_space() {
@@ -243,7 +245,7 @@ fn a_log_that_cannot_overwrite_waits_for_free_space() {
     assert_eq!(driven.log.failed(), None);
     assert_eq!(driven.read_all().len(), 5);
 
-    // Retry with more and more space, so that each command is interrupted at some point.
+    // Free a little more space before each retry, so that every command runs out of space partway at least once.
     for free_bytes in (0..20_000).step_by(50) {
         disk.set_free_bytes(Some(free_bytes));
         driven.writer.run_command_batch(Vec::new());

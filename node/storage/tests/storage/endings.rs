@@ -47,8 +47,9 @@ fn after_a_failed_sync_nothing_is_acknowledged_again() {
     );
 }
 
-/// If the first sync of a new segment fails, its header must be written again after the restart. Otherwise entries that
-/// are later acknowledged in this segment would be lost.
+/// If the first sync of a new segment fails, recovery must write the segment's header again after the restart.
+/// Otherwise a power failure could destroy the header, and with it the entries that were later acknowledged in this
+/// segment.
 #[test]
 fn a_segment_whose_first_sync_failed_is_complete_after_a_restart_and_a_power_failure() {
     for seed in 0..20 {

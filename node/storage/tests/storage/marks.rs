@@ -1,4 +1,4 @@
-//! Tests the marks with which nodes compare their logs.
+//! Tests marks, the hashes that nodes use to compare their logs.
 
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{Log, Mark};
@@ -15,7 +15,7 @@ fn logs_have_the_same_mark_exactly_up_to_their_first_difference() {
     let mut other = DrivenLog::open(&MemoryDisk::new(), options(100_000, 0)).unwrap();
     one.store(entries(0..60, 1, 100));
     other.store(entries(0..40, 1, 100));
-    // The other log has another entry 40 with the same log id, and the same entries after it.
+    // In the other log, entry 40 has the same term and index but different bytes. All later entries are equal again.
     other.store(vec![entry(40, 1, 100, 9)]);
     other.store(entries(41..60, 1, 100));
     assert!(one.log.stats().segments > 3);

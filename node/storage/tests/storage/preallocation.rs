@@ -51,8 +51,8 @@ fn most_small_flushes_do_not_change_the_file_size() {
     assert_eq!(driven.read_all().len(), 101);
 }
 
-/// A restart must keep the zeros. Cutting them off would free the reserved space, which another process could then
-/// take.
+/// Recovery must keep the preallocated zeros. Truncating the file would also release its reserved space, and another
+/// process could then use up that space.
 #[test]
 fn a_restart_does_not_truncate_a_segment_that_ends_with_zeros() {
     let disk = MemoryDisk::new();

@@ -1,5 +1,5 @@
-//! Tests reads during which the writer changes the log. The test disk runs the writer in the middle of a read, so that
-//! each race happens in every run of the tests.
+//! Tests reads that race with changes by the writer. The test disk runs the writer in the middle of a read, so each
+//! race happens deterministically.
 
 use std::{
     path::Path,

@@ -1,5 +1,5 @@
-//! Tests opening a log whose files are incomplete or damaged. An incomplete last write is removed. If a file has other
-//! damage, opening fails and changes no file.
+//! Tests opening a log whose files are incomplete or damaged. Opening must remove an incomplete last write. With any
+//! other damage, opening must fail and leave all files unchanged.
 
 use std::{
     collections::BTreeMap,
@@ -358,8 +358,8 @@ fn the_recovered_commit_position_is_never_beyond_the_log() {
     let disk = MemoryDisk::new();
     let mut driven = DrivenLog::open(&disk, options(1 << 20, 0)).unwrap();
     driven.store(entries(0..3, 1, 100));
-    // Save a commit position beyond the log's end, as if the other nodes had committed entries that this node has not
-    // written yet.
+    // Save a commit position beyond the log's end. This simulates a node that lags: the other nodes have committed
+    // entries that it has not written yet.
     driven.log.save_committed(2, 5);
     driven.run_writer();
     let recovered = |files| {

@@ -1,5 +1,5 @@
-//! Tests the repair of damaged segments with the entries of another copy, and that a log keeps reporting entries that
-//! it has lost from its end.
+//! Tests that damaged segments can be repaired with entries from another copy of the log. Also tests that a log keeps
+//! reporting the entries that it has lost from its end.
 
 use std::{path::Path, sync::Arc};
 
@@ -37,7 +37,8 @@ fn with_flipped_bit(files: &Files, base: u64, at: usize) -> Files {
     files
 }
 
-/// Repairs the files of [`three_segments`] until they open, and checks all entries.
+/// Takes a damaged copy of the files from [`three_segments`], and patches its gaps until the log opens. Then checks all
+/// entries.
 fn repair_closed(files: &Files) {
     let disk = disk_with(files);
     for _ in 0..5 {
@@ -231,8 +232,8 @@ fn a_closed_log_gives_its_intact_entries_to_another_copy() {
     assert_eq!(read(5..9), entries(5..6, 1, 100));
 }
 
-/// A flipped bit in the last entry looks like an interrupted write. The removal must be reported, or the message would
-/// be lost silently.
+/// A flipped bit in the last entry looks like an interrupted write, so recovery removes the entry. The log must report
+/// this removal, or an acknowledged message could be lost silently.
 #[test]
 fn a_removed_tail_is_reported_until_it_is_settled() {
     let files = flushed_one_by_one(3, 1 << 20);

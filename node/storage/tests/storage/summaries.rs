@@ -1,5 +1,5 @@
-//! Tests that opening and reading a log read no more bytes than necessary, and that a segment's summary never hides a
-//! change of the segment.
+//! Tests that opening and reading a log do no unnecessary disk reads. Also tests that a stale summary is never used for
+//! a segment that has changed.
 
 use std::path::Path;
 

@@ -97,7 +97,7 @@ impl DrivenLog {
     }
 }
 
-/// The number of a callback, and the result that it received.
+/// `(callback number, result passed to the callback)`.
 pub(crate) type Call = (u64, Result<(), String>);
 
 /// Creates numbered callbacks, and records the order and the results of their calls.

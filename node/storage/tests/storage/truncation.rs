@@ -53,8 +53,8 @@ fn a_flush_of_truncated_entries_does_not_count_for_their_successors() {
             seen.lock().push(found);
         }
     };
-    // The old entries 5 to 9 were flushed and then truncated. When `probe` runs, the new entries 5 to 9 must not count
-    // as flushed yet.
+    // The old entries 5 to 9 were flushed and then truncated. `probe` runs before the new entries 5 to 9 are written,
+    // so it must not see those indexes as flushed.
     driven.log.save_vote(Bytes::from_static(b"v"), Box::new(probe));
     driven.log.append(newer, acks.done()).unwrap();
     driven.run_writer();

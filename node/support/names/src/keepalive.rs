@@ -1,8 +1,10 @@
-//! Makes the kernel end a TCP connection whose other machine has vanished, for example after a power failure.
+//! Makes the kernel close a TCP connection if the peer's machine has vanished, for example after a power failure.
 //!
-//! Keepalive probes cover an idle connection. They stop while sent data waits for its acknowledgement, and Linux repeats such
-//! data for 15 minutes unless `TCP_USER_TIMEOUT` is set (tcp(7)). Data that is sent just before the probes give up starts the
-//! wait again, so a connection ends after at most twice [`SILENCE`].
+//! This needs two socket options. Keepalive probes cover an idle connection, but they pause while sent data is
+//! unacknowledged. Linux retransmits that data for 15 minutes unless `TCP_USER_TIMEOUT` is set (tcp(7)).
+//!
+//! If data is sent just before the keepalive probes time out, the wait starts again. So a connection is closed after at
+//! most twice [`SILENCE`].
 
 use std::{io, time::Duration};
 
@@ -23,8 +25,8 @@ pub fn probe_when_idle(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Ends the connection if the other machine vanishes. It also ends if the peer's receive window stays closed for
-/// [`SILENCE`], because the peer does not read.
+/// Sets socket options so that the kernel closes the connection if the peer's machine vanishes. The kernel also closes
+/// it if the peer stops reading and its receive window stays closed for [`SILENCE`].
 pub fn end_when_silent(stream: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     SockRef::from(stream).set_tcp_user_timeout(Some(SILENCE))?;

@@ -1,7 +1,7 @@
-//! Connects to hosts by name, also if lookups are slow or some addresses are silent.
+//! Connects to hosts by name, even if DNS lookups are slow or some of a host's addresses do not answer.
 //!
-//! A lookup outlives the timeout of its caller, so that the next attempt can use its result. Each name has at most one
-//! lookup at a time.
+//! A lookup keeps running after its caller has timed out, so that the next connection attempt can use the result. At
+//! most one lookup runs for each name.
 
 pub mod keepalive;
 
@@ -16,18 +16,19 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::watch, time::timeout};
 
-/// After this time, a caller stops waiting for a lookup and takes the addresses of an earlier one.
+/// How long a caller waits for a DNS lookup before it falls back to the cached addresses from an earlier lookup.
 const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_millis(100);
 /// A lookup that takes longer is logged.
 const SLOW_LOOKUP_THRESHOLD: Duration = Duration::from_secs(1);
-/// The time after which the next address is tried as well (RFC 8305).
+/// How long a connection attempt runs before the next address is tried in parallel (RFC 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
 /// Maximum number of cached names. At this limit, the names without a running lookup are forgotten.
 const MAX_NAMES: usize = 256;
 
-/// [`known`] repeats a lookup after this time.
+/// [`known`] starts a new lookup if the cached result is older than this.
 const CACHE_LIFETIME: Duration = Duration::from_secs(2);
-/// The longest wait of [`Lookups`]. The usual resolver gives each of two name servers 5 seconds.
+/// The longest time that [`Lookups`] waits. It is just over 10 seconds, because a typical resolver tries two name
+/// servers for 5 seconds each.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(11);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -47,7 +48,8 @@ struct CachedName {
 }
 
 impl CachedName {
-    /// Stores the result of a lookup. Logs a lasting problem only when it first appears.
+    /// Stores the result of a lookup. Logs a warning if the lookup failed or was slow, unless the previous lookup had
+    /// the same problem.
     fn store_lookup_result(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>, time: Duration) {
         let error = found.map(|found| self.addresses = found).err();
         let error = error.map(|error| format!("DNS has no address for {host}: {error}"));
@@ -92,8 +94,8 @@ pub fn known(host: &str) -> Vec<SocketAddr> {
     addresses
 }
 
-/// The first DNS lookups of some hosts. A program waits for these lookups first, so that they do not use up the short
-/// timeouts of its requests.
+/// Waits for the first DNS lookups of some hosts. A program does this before it sends requests, so that a slow lookup
+/// does not use up a request's short timeout.
 #[derive(Debug)]
 pub struct Lookups<'a> {
     pending: Vec<&'a str>,
@@ -144,7 +146,7 @@ impl<'a> Lookups<'a> {
     }
 }
 
-/// Returns a host as a certificate names it: without a final dot, and without the zone of an IPv6 address.
+/// Returns `host` in the form that certificates use: without a trailing dot, and without an IPv6 zone such as `%eth0`.
 pub fn bare(host: &str) -> &str {
     host.split_once('%')
         .map_or(host, |(address, _)| address)
@@ -163,7 +165,8 @@ fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Cac
     let name = names.entry(host.to_owned()).or_default();
     if name.send_if_modified(|name| !std::mem::replace(&mut name.is_pending, true)) {
         let (host, sender) = (host.to_owned(), name.clone());
-        // Use a separate thread, because a Tokio runtime waits for its blocking tasks when it shuts down.
+        // Use a plain thread instead of `spawn_blocking`. A Tokio runtime waits for its blocking tasks when it shuts
+        // down, so a slow lookup would delay the exit.
         let started = std::thread::Builder::new()
             .name("lookup".to_owned())
             .spawn(move || {
@@ -220,7 +223,8 @@ async fn connect_to_any(host: &str, port: u16) -> io::Result<TcpStream> {
     .await
 }
 
-/// Starts the next attempt when an earlier attempt has failed, or has run for `NEXT_ADDRESS_DELAY`.
+/// Returns the result of the first attempt that succeeds. The attempts can overlap: the next one starts when an earlier
+/// one has failed, or has run for `NEXT_ADDRESS_DELAY`.
 async fn first_success<T>(
     mut attempts: impl Iterator<Item: Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {

@@ -51,7 +51,8 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Waits until the connection must be closed, see [`Acceptor::allowing_pauses`].
+    /// Waits until the peer's machine is found to have vanished. The caller must then close the connection. Never
+    /// returns unless the acceptor uses [`Acceptor::allowing_pauses`].
     pub async fn vanished(&self) {
         match &self.watched {
             Some(entry) => entry.vanished.cancelled().await,
@@ -81,7 +82,8 @@ impl Acceptor {
         }
     }
 
-    /// Lets clients pause reading for an unlimited time. The caller must then close a connection when [`Slot::vanished`]
+    /// Lets clients pause reading for an unlimited time. The kernel's timeout for unacknowledged data then no longer
+    /// detects a vanished client. So the caller must wait for [`Slot::vanished`], and close the connection when it
     /// returns.
     #[must_use]
     pub fn allowing_pauses(mut self, watch: Arc<ConnectionWatch>) -> Self {
@@ -158,7 +160,8 @@ impl Acceptor {
 pub struct LogInterval(Option<Instant>);
 
 impl LogInterval {
-    /// Returns whether the line may be logged at the time `now`. If so, the next interval starts.
+    /// Returns true if the line should be logged at the time `now`, and then starts a new interval. Returns false if
+    /// the line was logged less than `LOG_INTERVAL` ago.
     pub fn has_passed(&mut self, now: Instant) -> bool {
         let has_passed = self.0.is_none_or(|last| now - last >= LOG_INTERVAL);
         if has_passed {
@@ -177,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    /// Creates an acceptor for one connection, and opens this connection.
+    /// Creates an acceptor with a limit of one connection, and opens one connection so that the acceptor is full.
     async fn full_acceptor(at_limit: RefusalAnswer) -> (Acceptor, SocketAddr, (TcpStream, Accepted)) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -20,7 +20,7 @@ use wiber_protocol::{config::NodeSpec, status::NodeStatus};
 
 /// Maximum size of a response body that is read as a whole. Every `/status` document is smaller.
 const MAX_BODY_BYTES: usize = 4 << 20;
-/// The additional time for a request with TLS, which needs one more round trip.
+/// The time that is added to a request's timeout with TLS, because the handshake needs one more round trip.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 
 /// The reason why a request to a node's admin port got no response, or was denied.
@@ -39,7 +39,8 @@ pub enum AdminError {
 }
 
 impl AdminError {
-    /// Returns whether the request failed because of a certificate, a password or a missing right. It had no effect.
+    /// Returns whether the request was denied because of a certificate, a password or a missing permission. A denied
+    /// request had no effect.
     pub fn is_denied(&self) -> bool {
         matches!(self, Self::Io(error) if wiber_tls::is_denied(error))
     }

@@ -1,11 +1,12 @@
-//! Carries many connections of the line protocol, the *channels*, on one TCP connection. A gateway needs a connection for
-//! each waiting client, and would otherwise run out of file descriptors.
+//! Multiplexes many connections of the line protocol, called *channels*, over one TCP connection. A gateway needs a
+//! connection for each waiting client, and would run out of file descriptors with one socket each.
 //!
-//! The client sends [`REQUEST`] as its first line and waits for [`ACCEPTED`]. From then on both sides send frames: a kind (1
-//! byte), a channel (8) and a number (4), in network byte order. Only the client opens channels.
+//! The client sends [`REQUEST`] as its first line and waits for [`ACCEPTED`]. From then on both sides send frames: a
+//! kind (1 byte), a channel id (8 bytes) and a number (4 bytes), in network byte order. Only the client opens channels.
 //!
-//! A *grant* allows the other side to send one data frame. A reader grants only as many bytes as it can buffer. So a channel
-//! that nobody reads delays no other channel, and holds no more memory than its reader has offered.
+//! Flow control uses *grants*. A grant allows the other side to send one data frame. A reader grants only as many bytes
+//! as it can buffer. So a channel that nobody reads does not delay other channels, and buffers no more than its reader
+//! has granted.
 
 mod channel;
 #[cfg(test)]
@@ -28,9 +29,10 @@ pub const ACCEPTED: &[u8] = b"OK channels\n";
 
 /// The client sends a ping when the node has been silent for this long.
 const PING_AFTER: Duration = Duration::from_secs(1);
-/// The client ends all channels if the node stays silent for this long after a ping, or within a frame.
+/// The client closes all channels if the node sends nothing for this long after a ping, or in the middle of a frame.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout grows by this much for each channel, because one message can wake them all before the ping is answered.
+/// The time that is added to `SILENCE_TIMEOUT` for each open channel. One message can wake all channels, and the node
+/// then serves them before it answers the ping.
 const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 
 /// The client's side of a connection. The connection ends when it fails, or when it is idle and has no channels.
@@ -38,7 +40,7 @@ const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 pub struct ChannelOpener(Arc<Shared>);
 
 impl ChannelOpener {
-    /// Starts the task of a connection on which the node has answered [`ACCEPTED`].
+    /// Spawns the task that runs the connection. The node must already have answered [`ACCEPTED`].
     pub fn start(
         input: impl AsyncRead + Send + Unpin + 'static,
         output: impl AsyncWrite + Send + Unpin + 'static,
@@ -48,7 +50,7 @@ impl ChannelOpener {
         Self(shared)
     }
 
-    /// Returns `None` if the connection has ended.
+    /// Opens a new channel. Returns `None` if the connection has ended.
     pub fn open(&self) -> Option<Channel> {
         self.0.open()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wiber_tls::Expiry;
 
-/// The interval between two checks. A reload may have replaced the certificates in between.
+/// The interval between two checks. The check is repeated because a reload can replace the certificates.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Returns the warnings about the certificates of `owner`.

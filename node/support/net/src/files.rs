@@ -1,7 +1,7 @@
-//! Notices when files with settings or secrets change.
+//! Detects changes to files with settings or secrets.
 //!
-//! This module polls the files' contents and change times. File system events would not report a swapped symbolic link in a
-//! parent folder.
+//! This module polls the files' contents and change times. It does not use file system events, because they miss a
+//! change that is made by swapping a symbolic link in a parent folder.
 
 use std::{
     fs, io,
@@ -11,13 +11,15 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// The interval between two checks. Files may be written in several steps, so a change is applied only when two consecutive
-/// checks give the same result.
+/// The interval between two checks. A change is applied only when two consecutive checks find the same contents, so
+/// that a half-written file is not used.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const NOTICED_WITHIN: Duration = POLL_INTERVAL.saturating_mul(5);
 
-/// Starts a thread that calls `apply` once at the start and after each change of the files. A failed call is retried until
-/// it succeeds. `report` gets each new error. Does nothing if one of the files is a pipe, which can be read only once.
+/// Starts a thread that calls `apply` once at the start, and again after each change of the files. If `apply` fails, it
+/// is retried until it succeeds, and each new error is passed to `report`.
+///
+/// If one of the files is a pipe, no thread is started, because a pipe can be read only once.
 pub fn watch_files(
     paths: impl Fn() -> Vec<PathBuf> + Send + 'static,
     apply: impl Fn() -> Result<(), String> + Send + 'static,

@@ -1,6 +1,7 @@
-//! Notices that the terminal was closed (SIGHUP), unless the process was started with `nohup`.
+//! Detects that the terminal was closed (SIGHUP), unless the process was started with `nohup`.
 //!
-//! `nohup` makes a process ignore the signal. A handler would undo that, so none is installed then.
+//! `nohup` makes a process ignore SIGHUP. Installing a handler would undo that, so under `nohup` this module installs
+//! no handler.
 
 use std::{future::pending, io, process::Command};
 
@@ -11,7 +12,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub struct Hangup(Option<Signal>);
 
 impl Hangup {
-    /// Must be called within a tokio runtime, at the start of the program: it blocks for a moment.
+    /// Installs the SIGHUP handler, unless the signal is ignored. Call this within a tokio runtime. It blocks briefly,
+    /// so call it at the start of the program.
     pub fn new() -> io::Result<Self> {
         (!is_ignored())
             .then(|| signal(SignalKind::hangup()))
@@ -28,7 +30,7 @@ impl Hangup {
     }
 }
 
-/// Returns whether this process ignores SIGHUP. Asking `sigaction` would need unsafe code.
+/// Returns whether this process ignores SIGHUP. This avoids `sigaction`, because calling it needs unsafe code.
 fn is_ignored() -> bool {
     let by_proc = || {
         let status = std::fs::read_to_string("/proc/self/status").ok()?;

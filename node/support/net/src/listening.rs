@@ -1,5 +1,5 @@
-//! The sockets of one port. If the port listens on a host name, it has a socket for each of the name's addresses that
-//! belongs to this machine. This includes addresses that the name gets later.
+//! The sockets of one port. If the port listens on a host name, it has one socket for each local address that the name
+//! resolves to. If the name later resolves to more addresses, sockets are opened for those too.
 
 use std::{future::poll_fn, io, net::SocketAddr, task::Poll, time::Duration};
 
@@ -11,7 +11,8 @@ use tokio::{
 
 /// Maximum number of new connections that wait in the kernel until the node accepts them.
 const BACKLOG: i32 = 1_024;
-/// Maximum number of sockets. At this limit, a new socket replaces a socket whose address the name no longer resolves to.
+/// Maximum number of sockets. If a new socket exceeds the limit, a socket with an outdated address is closed: an
+/// address that the host name no longer resolves to. If there is no such socket, the new one is closed.
 const MAX_SOCKETS: usize = 8;
 /// How often [`Sockets::open_new_addresses`] should be called.
 pub const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,7 +44,7 @@ impl<S> Sockets<S> {
     }
 }
 
-/// Returns whether `host` is a name whose addresses can change.
+/// Returns whether `host` is a DNS name rather than an IP address. Only the addresses of a name can change.
 pub fn is_host_name(host: &str) -> bool {
     wiber_names::bare(host).parse::<std::net::IpAddr>().is_err()
 }
@@ -51,7 +52,8 @@ pub fn is_host_name(host: &str) -> bool {
 /// A TCP port.
 pub struct Listener {
     sockets: Sockets<TcpListener>,
-    /// The host name whose addresses the listener follows, and the time of the next check.
+    /// The host name to resolve periodically for new addresses, and the time of the next check. `None` for an IP
+    /// address.
     name: Option<(String, Instant)>,
 }
 

@@ -23,7 +23,8 @@ static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 /// The watched files, each with the time of its last change before this process started.
 static WATCHED_FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
 
-/// Returns whether a file has changed so recently that this process may not have reloaded it yet.
+/// Returns whether a watched file changed within the last `NOTICED_WITHIN`. If so, this process might still be using
+/// the file's old contents.
 fn has_recent_file_change() -> bool {
     WATCHED_FILES.get().into_iter().flatten().any(|(path, before)| {
         let changed = files::changed_at(path).filter(|at| Some(*at) != *before);
@@ -31,7 +32,7 @@ fn has_recent_file_change() -> bool {
     })
 }
 
-/// Sets the connector of this process. A later call also updates the clones that callers already hold.
+/// Sets the connector of this process. Calling this again also updates all existing clones of the connector.
 pub fn install(connector: Connector) {
     if let Err(newer) = CONNECTOR.set(connector.expecting_changes(has_recent_file_change)) {
         self::connector().replace(&newer);
@@ -47,7 +48,8 @@ pub fn connector() -> Connector {
     CONNECTOR.get().cloned().unwrap_or_default()
 }
 
-/// The settings from a command line. Each missing one comes from its environment variable, or else from `tls.dir`.
+/// The login settings from the command line. A setting that is missing there is read from its environment variable, or
+/// else from `tls.dir`.
 #[derive(Clone, Debug, Default)]
 pub struct Login {
     pub ca: Option<PathBuf>,
@@ -64,8 +66,8 @@ pub enum LoginError {
     Credentials(#[from] CredentialsError),
     #[error("cannot read the password in {path}: {error}")]
     Password { path: PathBuf, error: io::Error },
-    // The user has no password. The message cuts the name at a colon, because somebody may have written `user:password`, as
-    // for curl.
+    // The user has no password. The message shows the name only up to a colon. Somebody might have written
+    // `user:password`, as for curl, and the password must not be printed.
     #[error("the user {} needs a password; set WIBER_PASSWORD_FILE or WIBER_PASSWORD", .0.split(':').next().unwrap_or_default())]
     NoPassword(String),
     #[error("there is a password but no user; set WIBER_USER")]
@@ -73,7 +75,8 @@ pub enum LoginError {
 }
 
 impl Login {
-    /// Reads the files. `tls` is `(path of the configuration file, value of its key tls)`. Blocks the thread.
+    /// Reads the CA and the credentials, and builds a connector. `tls` is `(path of the configuration file, its tls
+    /// section)`. Blocks the thread.
     pub fn read(&self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {
         let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
         let credentials = self.credentials(dir.as_ref())?;

@@ -1,8 +1,9 @@
-//! Limits the connections whose clients have not authenticated yet, so that unauthenticated clients cannot occupy a
-//! port.
+//! Limits the number of connections whose clients have not authenticated yet, so that such clients cannot use up all
+//! connections of a port.
 //!
-//! At the limit, the address with the most such connections loses its oldest connection. Refusing the new connection
-//! instead would let idle, unauthenticated clients lock everybody out.
+//! At the limit, a new connection evicts an old one: the oldest connection of the IP address that has the most
+//! unauthenticated connections. Refusing the new connection instead would let idle, unauthenticated clients lock
+//! everybody out.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, time::Duration};
 
@@ -16,7 +17,8 @@ pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The unauthenticated connections of one port.
 pub struct PendingLogins {
     limit: usize,
-    /// Oldest first. A connection whose token is cancelled no longer counts.
+    /// The peer address and the cancellation token of each connection, oldest first. A connection whose token is
+    /// cancelled no longer counts towards the limit.
     connections: Mutex<Vec<(IpAddr, CancellationToken)>>,
 }
 
@@ -70,8 +72,8 @@ impl PendingSlot {
             .ok()?
     }
 
-    /// Completes if the connection is evicted or times out before `authenticated` is cancelled. Otherwise frees the slot and
-    /// never completes.
+    /// Completes if the connection must be closed, because it was evicted or its login timed out. The caller cancels
+    /// `authenticated` after a successful login. In that case this future frees the slot and never completes.
     pub async fn await_expiry(self, authenticated: CancellationToken) {
         self.run(authenticated.cancelled()).await;
         drop(self);

@@ -73,8 +73,8 @@ impl Ports {
         })
     }
 
-    /// Opens the NATS ports of `node`, on `host` if given. With `is_optional`, skips the ports that another program uses,
-    /// and returns their numbers.
+    /// Opens the NATS ports of `node`, on `host` if given. If `is_optional` is true, a port that another program uses
+    /// is skipped instead of causing an error. Returns the numbers of the skipped ports.
     pub fn bind_nats(
         &mut self,
         node: &NodeEntry,
@@ -108,7 +108,7 @@ fn bind(spec: &NodeSpec, port: u16, purpose: &'static str) -> Result<TcpListener
     bind_with(spec, port, purpose, listen_on)
 }
 
-/// Blocks only until the first lookup of `host` has ended.
+/// Returns the known addresses of `host`. If the host has never been looked up, blocks until its first DNS lookup ends.
 fn addresses(host: &str) -> Vec<std::net::SocketAddr> {
     wiber_names::Lookups::of([host]).block();
     wiber_names::known(host)
@@ -127,8 +127,8 @@ fn bind_with<T>(
             address.set_port(port);
             match bind_one(address) {
                 Ok(listener) => return Ok(listener),
-                // The port is in use, perhaps by another process of this same node. Fail instead of trying the host's
-                // next address, where the bind could succeed and let the node run twice.
+                // The port is in use, perhaps by another process of this same node. Do not try the host's next address:
+                // that bind could succeed, and the node would then run twice.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
                 Err(error) => last = error,
             }
@@ -164,9 +164,10 @@ pub fn unreachable_warning(node: &NodeEntry, ports: &Ports, others: &[NodeSpec])
     loopback_warning(node, ports, others)
 }
 
-/// Returns a warning if the node listens only for this machine, although `others` run on other machines.
+/// Returns a warning if the node listens only on a loopback address, although `others` run on other machines.
 ///
-/// Some systems map a machine's own name to an address such as 127.0.1.1, which other machines cannot reach.
+/// This can happen by accident. Some systems map a machine's own name to an address such as 127.0.1.1, which other
+/// machines cannot reach.
 fn loopback_warning(node: &NodeEntry, ports: &Ports, others: &[NodeSpec]) -> Option<String> {
     let address = ports.client.local_addr().ok()?.ip();
     let is_elsewhere = |host: &str| {

@@ -1,9 +1,11 @@
-//! Keeps the probes of a closed receive window frequent, so that [`crate::vanished`] notices in time when they stay
-//! unanswered.
+//! Makes the kernel send window probes often while a peer's receive window is closed. [`crate::vanished`] counts the
+//! unanswered probes, so frequent probes let it detect a vanished machine in time.
 //!
-//! Linux doubles the pause between two probes up to `TCP_RTO_MAX_MS`, two minutes by default. It has that option since 6.15.
-//! But once a socket is closed, Linux drops its unsent output when the pause reaches that limit, even if the client answers
-//! (`tcp_probe_timer` in `net/ipv4/tcp_timer.c`). So the default is restored before the close.
+//! Linux doubles the pause between two probes, up to the limit `TCP_RTO_MAX_MS`. The default is two minutes, and this
+//! module lowers it. The option exists since Linux 6.15.
+//!
+//! The default must be restored before the socket is closed. After the close, Linux drops the unsent output as soon as
+//! the pause reaches the limit, even if the client answers the probes (`tcp_probe_timer` in `net/ipv4/tcp_timer.c`).
 
 use std::{
     io,
@@ -59,7 +61,8 @@ impl ProbeRestoreGuard<Stream> {
     }
 }
 
-/// Like [`Stream::into_split`], with halves that are [`ProbeRestoreGuard`].
+/// Like [`Stream::into_split`], but wraps the socket in a [`ProbeRestoreGuard`], so that the default probe pause is
+/// restored before the socket closes.
 pub fn split(stream: Stream) -> wiber_tls::Halves {
     if let Stream::Plain(tcp) = stream {
         let (read, write) = tcp.into_split();

@@ -14,8 +14,8 @@ use tokio::{
 };
 use wiber_protocol::line::Reply;
 
-/// Maximum number of refused connections of one port that are open at the same time. Further ones are answered and
-/// closed at once. A client that is still sending may then lose the answer.
+/// Maximum number of refused connections that one port keeps open while their clients read the refusal. Beyond this
+/// limit, a connection is answered and closed at once, so a client that is still sending can miss the answer.
 pub const MAX_REFUSALS: usize = 8;
 /// How long a refused connection stays open for the client's request, and then for the client to read the answer.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl Refuser {
                 drop(slot);
             });
         } else {
-            // The send buffer of a new connection is empty, so it takes the answer without waiting.
+            // Write the answer without waiting. It fits, because the send buffer of a new connection is empty.
             drop(stream.into_std().and_then(|mut stream| stream.write_all(&answer)));
         }
     }
@@ -86,7 +86,8 @@ impl RefusalAnswer {
     }
 }
 
-/// Sends `answer` and closes the connection. An HTTP client expects the answer only after its request.
+/// Sends `answer` and closes the connection. If `awaits_request` is true, first waits for the client to send something,
+/// because an HTTP client does not expect an answer before its request.
 async fn send_and_close(mut stream: TcpStream, answer: &[u8], awaits_request: bool) -> io::Result<()> {
     if awaits_request {
         drop(timeout(REFUSAL_TIMEOUT, stream.readable()).await);

@@ -4,7 +4,8 @@ use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// From now on, reports the signal and keeps the process running. Must be called within a tokio runtime.
+/// Installs a handler that calls `report` for each signal of this `kind`, so that the signal no longer ends the
+/// process. Must be called within a tokio runtime.
 pub fn ignore(kind: SignalKind, name: &'static str, report: fn(&str)) -> io::Result<()> {
     let mut signal = signal(kind)?;
     tokio::spawn(async move {

@@ -1,10 +1,13 @@
-//! Finds the connections whose other machine has vanished, on a port whose clients may pause reading for an unlimited time.
+//! Detects connections whose peer machine has vanished. It is for ports that let clients pause reading for an unlimited
+//! time.
 //!
-//! `TCP_USER_TIMEOUT` would also end a live client with a closed receive window, such as `wiber sub | less`. But the machine
-//! of such a client answers every window probe. So this module counts the unanswered packets. Linux lists the count for each
-//! socket in `/proc/net/tcp` (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems close such connections after their
-//! own timeouts. Idle connections need only [`wiber_names::keepalive`]. [`crate::probes`] limits the pause between two
-//! window probes.
+//! These ports cannot use `TCP_USER_TIMEOUT`, because it would also disconnect a live client that has stopped reading,
+//! such as `wiber sub | less`. A live client's machine still answers every window probe, and a vanished machine does
+//! not. So this module counts the unanswered packets. Linux lists the count for each socket in `/proc/net/tcp`
+//! (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems close the connection of a vanished machine after their own
+//! timeouts.
+//!
+//! Idle connections need only [`wiber_names::keepalive`]. [`crate::probes`] limits the pause between two window probes.
 
 use std::{
     collections::BTreeMap,
@@ -27,19 +30,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A connection ends when its packets stay unanswered for this long. The number of unanswered packets must also have
 /// risen during this time.
 const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a connection stays suspected after [`ConnectionWatch::suspect`]. During this time, [`SUSPECT_PACKETS`] unanswered
-/// packets in a row end the connection. Sending that many packets takes at least 1.4 s.
+/// How long a connection stays suspected after [`ConnectionWatch::suspect`]. A suspected connection is closed as soon
+/// as [`SUSPECT_PACKETS`] packets in a row are unanswered. The kernel takes at least 1.4 s to send that many packets.
 const SUSPICION_DURATION: Duration = Duration::from_secs(5);
 const SUSPECT_PACKETS: u32 = 3;
 /// The interval between two reads of the socket table while a connection is suspected.
 const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
-/// The pause after a read of the socket table is at least this many times as long as the read, because a busy machine has a
-/// long table.
+/// After reading the socket table, pause for at least this multiple of the read's duration. This limits the CPU cost on
+/// a busy machine, where the table is long.
 const PAUSE_TO_READ_RATIO: u32 = 20;
-/// A table with more sockets than this is read only if the kernel's counters show unanswered packets.
+/// If the socket table has more sockets than this, reading it is expensive. It is then read only if the kernel's
+/// counters show unanswered packets.
 const SHORT_TABLE_SOCKETS: usize = 1_000;
-/// Even a long socket table is read after this time, because the kernel's counters miss a packet that could not be sent at
-/// all.
+/// The longest time between two reads of the socket table, even if the table is long and the kernel's counters have not
+/// changed. The counters are not enough, because they miss a packet that could not be sent at all.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `(peer address, local address)` of a socket.
@@ -103,8 +107,9 @@ impl ConnectionWatch {
         }
     }
 
-    /// Marks `peer` as suspected, so that its connection is closed within seconds if its machine does not answer. For
-    /// use when waiting for that peer does harm.
+    /// Marks `peer` as suspected, so that its connection is closed within seconds if its machine does not answer. Use
+    /// this when a dead peer must be detected quickly, for example because deliveries to it use up the attempts of
+    /// jobs.
     pub fn suspect(&self, peer: SocketAddr) {
         self.edit_peer_socket(peer, |watched| {
             if !watched.is_shared {
@@ -114,10 +119,10 @@ impl ConnectionWatch {
         });
     }
 
-    /// Marks the connection of `peer` as shared by many clients, which exempts it from suspicion.
+    /// Marks the connection of `peer` as shared by many clients. `suspect` then ignores this connection.
     ///
-    /// With so many clients, there would almost always be one that gets the connection suspected. A short network fault
-    /// would then disconnect them all.
+    /// Otherwise the connection would almost always be suspected because of one of its clients, and a short network
+    /// fault would disconnect them all.
     pub fn mark_shared(&self, peer: SocketAddr) {
         self.edit_peer_socket(peer, |watched| watched.is_shared = true);
     }
@@ -186,7 +191,8 @@ impl ConnectionWatch {
     }
 }
 
-/// Returns the form of an address that is the same for IPv4 and IPv6 sockets.
+/// Converts an IPv4-mapped address such as `::ffff:1.2.3.4` to plain IPv4, so that addresses from IPv4 and IPv6 sockets
+/// compare equal.
 fn canonical_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -228,7 +234,8 @@ fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
     Ok((counts, sockets))
 }
 
-/// Returns `None` for the heading, and for a socket without unanswered packets.
+/// Parses one line of the socket table into `(addresses, unanswered packets)`. Returns `None` for the header line, and
+/// for a socket without unanswered packets.
 fn parse_socket_line(line: &str) -> Option<(SocketAddresses, u32)> {
     let mut fields = line.split_ascii_whitespace();
     let (local, peer, timer) = (fields.nth(1)?, fields.next()?, fields.nth(2)?);

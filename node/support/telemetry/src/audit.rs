@@ -1,11 +1,12 @@
 //! Audit lines: one log line for each request that deletes or reconfigures something.
 //!
-//! A request gets an [`Entry`] before it is checked, and the entry writes its line when it is dropped. So a request that is
-//! abandoned half-way leaves a line, too. Every request that may have taken effect is logged. A client can easily cause many
-//! refusals, so only a limited number are logged in each period. The rest are only counted.
+//! An [`Entry`] is created for a request before the request is checked, and writes its line when it is dropped. So a
+//! request that is abandoned half-way is logged too. Every request that might have taken effect is logged. A client can
+//! easily cause many refusals, so only a limited number of refusals are logged in each period. The rest are only
+//! counted.
 //!
-//! A line must contain no key, lane, id, header or body of a message. The log may be read by users who have no access to
-//! messages, and erasing a message does not erase log lines.
+//! A line must not contain a message's key, lane, id, header or body. There are two reasons: users without access to
+//! messages might read the log, and erasing a message does not erase log lines.
 
 use std::{
     borrow::Cow,
@@ -33,7 +34,8 @@ pub const PERIOD: Duration = Duration::from_mins(1);
 const REFUSALS_PER_CLIENT: u64 = 20;
 /// Maximum number of clients whose refusals are counted separately in a period. Further clients share one count.
 const MAX_CLIENTS: usize = 32;
-/// The prefixes of the NATS subjects that may be logged, because such subjects name only a stream or a consumer.
+/// The prefixes of the NATS subjects that are safe to log. These subjects contain only the name of a stream or a
+/// consumer.
 const SHOWN_SUBJECTS: [&str; 4] = [
     "$JS.API.STREAM.",
     "$JS.API.CONSUMER.DELETE.",
@@ -56,7 +58,7 @@ pub struct Actor {
     pub forwarded_for: Option<String>,
 }
 
-/// A user or a role at an address.
+/// Identifies a client for counting its refusals: `(user, role, IP address)`.
 type Client = (Option<String>, Option<&'static str>, Option<IpAddr>);
 
 /// The audit log of one process.
@@ -85,7 +87,8 @@ impl Refusals {
 }
 
 impl Audit {
-    /// Begins the line of a request. `action` becomes the line's message, so it must not be a client's text.
+    /// Creates the audit entry for a request. `action` becomes the message of the log line, so never pass text from a
+    /// client.
     pub fn begin(
         self: &Arc<Self>,
         actor: Actor,
@@ -129,7 +132,7 @@ pub enum Outcome {
     Done(Option<u64>),
     /// Nothing was changed, for this reason.
     Refused(String),
-    /// The request may have taken effect, or may still do so.
+    /// The outcome is unknown. The request might have taken effect, or might still take effect later.
     Unknown,
     /// The request is not logged, because it will be retried or has turned out to affect nothing permanent.
     Void,
@@ -154,7 +157,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Says what the request asks for, such as the new settings.
+    /// Sets the details of the request that the line shows, such as the new settings.
     pub fn describe(&mut self, details: &str) {
         self.details = (!details.is_empty()).then(|| truncate_text(details));
     }
@@ -200,8 +203,8 @@ impl Drop for Entry {
     }
 }
 
-/// Returns named values as `name=value`, for [`Entry::describe`]. Leaves out the values that can be a part of a message or
-/// a secret.
+/// Formats named values as `name=value`, for [`Entry::describe`]. Omits values that could contain a secret or a part of
+/// a message.
 pub fn format_fields<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> String {
     let shown = values.into_iter().map(|(name, value)| match value {
         Value::String(text)
@@ -222,8 +225,8 @@ fn is_secret(name: &str, value: &Value) -> bool {
     let is_named = |part| SECRET_NAMES.split(' ').any(|secret| secret == part);
     match value {
         _ if name.split(['[', ']']).any(is_named) => true,
-        // Treat `kind` as secret unless it names a kind of fault, because it otherwise contains the text of a job's
-        // error.
+        // A `kind` is safe to log only if it is a `FaultKind`. Any other `kind` contains the text of a job's error, so
+        // treat it as secret.
         _ if name == "kind" => FaultKind::deserialize(value).is_err(),
         Value::Object(inner) => inner.iter().any(|(name, value)| is_secret(name, value)),
         Value::Array(items) => items.iter().any(|item| is_secret(name, item)),

@@ -1,4 +1,4 @@
-//! Log lines: their contents, their forms as text and as JSON, and the queue in front of an output.
+//! Defines log lines, formats them as text or JSON, and queues them for output.
 
 mod event;
 mod json;
@@ -25,7 +25,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The contents of a log line before they are formatted.
+/// A log line before it is formatted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub at_us: i64,
@@ -36,7 +36,7 @@ pub struct Line {
     pub fields: Vec<(Cow<'static, str>, Value)>,
     /// Whether the line is highlighted because it is important, such as the line about a new leader.
     pub emphasis: bool,
-    /// The number of events that were omitted since the last logged event from the same place in the code.
+    /// How many events from the same call site were suppressed since that call site last logged a line.
     pub omitted: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Tests cluster time with real processes: the nodes find out how wrong each clock is, and records from different nodes
-//! have comparable timestamps.
+//! Tests cluster time with real processes: the nodes must estimate the error of each clock, and records from different
+//! nodes must have comparable timestamps.
 
 use std::{
     net::UdpSocket,
@@ -148,7 +148,8 @@ fn all_nodes_report_a_clock_that_is_five_seconds_wrong_within_three_seconds() {
     wait_for("all nodes report n3's clock", Duration::from_secs(3), || {
         (0..3).all(reported).then_some(())
     });
-    // The clocks of n1 and n2 are a majority. So all nodes know the cluster time, even n3 with its wrong clock.
+    // The clocks of n1 and n2 agree and form a majority. So all nodes are synchronised to cluster time, even n3, whose
+    // own clock is wrong.
     assert!((0..3).all(|at| is_synchronised(&clock_status(&cluster, at))));
     let answer = cluster.conn(2).ask("PUB t taken under a wrong clock");
     assert!(answer.starts_with("OK "), "{answer}");
@@ -197,8 +198,8 @@ fn after_a_majority_of_clocks_was_set_back_all_nodes_stamp_records_with_the_corr
     let mut conn = cluster.conn(2);
     conn.send(format!("READ t --since {}\n", after[0].corrected_ts));
     for record in &after {
-        // Skip other records. The record from before the clock step has a timestamp that is an hour too late, so
-        // `--since` may return it first.
+        // Skip other records. The record from before the clock step has a timestamp that is an hour in the future, so
+        // `--since` can match it too and return it first.
         let text = format!("\"text\":\"{}\"", record.text);
         let line = conn.skip_while(|line| line.starts_with("RECORD ") && !line.contains(&text));
         assert!(line.contains(&text), "{line}");
@@ -275,7 +276,7 @@ fn invalid_datagrams_on_the_time_port_are_ignored() {
     wait_at_most(silence);
     for len in [0_usize, 1, 99, 100, 101, 1_400, 60_000] {
         for fill in [0, 0x57, 0xff] {
-            // A send can fail because of an earlier datagram, so ignore the result.
+            // Ignore the result. A UDP send can report an error that was caused by an earlier datagram.
             let _ = socket.send(&vec![fill; len]);
         }
     }

@@ -10,7 +10,8 @@ use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 const CURRENT_CONFIG: &str = "retention: { max_age: 30d }\nlimits: { max_topics: 50 }\n";
 const STALE_CONFIG: &str = "retention: { max_age: 2s }\nlimits: { max_topics: 5, max_message: 4B }\n";
 
-/// Waits until a node has this retention, this limit of topics and this largest message.
+/// Waits until the node `at` reports the `expected` settings: `[retention in ms, maximum number of topics, maximum
+/// message size]`.
 #[track_caller]
 fn await_settings(cluster: &Cluster, at: usize, expected: [u64; 3]) {
     wait_for(&format!("{expected:?} is in force"), TIMEOUT, || {
@@ -106,7 +107,8 @@ fn with_cluster_id_empty_folders_found_no_cluster() {
     let aside = cluster.path("unmounted");
     fs::rename(cluster.data_root(), &aside).expect("a data root");
 
-    // Only n2 gets `cluster_id` in its configuration, so n1 founds a new cluster.
+    // Set `cluster_id` only in the configuration of n2. Without it, n1 cannot tell that its data is missing, so it
+    // founds a new cluster.
     cluster.configure_node(1, &format!("cluster_id: {id}\n"));
     (0..2).for_each(|at| cluster.start_node(at));
     cluster.await_log_line(0, "founded the new, empty cluster");

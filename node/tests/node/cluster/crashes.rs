@@ -1,4 +1,4 @@
-//! Tests crashes and stops of nodes: no acknowledged message may be lost, and no message may be stored twice.
+//! Tests that crashing or stopping nodes never loses an acknowledged message, and never stores a message twice.
 
 use std::time::{Duration, Instant};
 
@@ -149,7 +149,7 @@ fn sigterm_hands_leadership_over_and_exits_0() {
     assert_eq!(status.code(), Some(0), "{status:?}");
     let new = cluster.wait_for_leader();
     // The time limit proves that the old leader handed over its leadership. Without a handover, the other nodes would
-    // have waited longer, until its lease ended.
+    // have had to wait for the old leader's lease to expire, which takes longer.
     assert!(
         signalled.elapsed() <= Duration::from_secs(2),
         "{:?}",
@@ -183,8 +183,8 @@ fn leadership_is_not_handed_to_a_node_that_is_gone() {
     let leader = cluster.wait_for_leader();
     cluster.settled_history("t");
     let mut others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
-    // Regression test: a leader that stopped handed its leadership to the follower with the greater id, even if that
-    // follower was dead.
+    // Sort the followers by id, and kill the one with the greater id. A stopping leader must hand its leadership to the
+    // live follower, and not simply to the follower with the greatest id.
     others.sort_by_key(|at| cluster.status(*at).expect("a status")["raft_id"].to_string());
     let [alive, gone] = others[..] else {
         panic!("two followers")

@@ -1,5 +1,5 @@
-//! Tests nodes with damaged files. A node repairs its segments from the others. With other damage it must refuse to start,
-//! and `--rebuild` must not delete any file.
+//! Tests nodes with damaged files. A node must repair damaged segments with entries from the other nodes. If other
+//! files are damaged, the node must refuse to start. `--rebuild` must not delete any file.
 
 use std::{
     fs,
@@ -85,7 +85,8 @@ fn a_node_with_a_damaged_vote_names_the_place_and_starts_only_with_rebuild() {
     );
 }
 
-/// Regression: after two of three nodes were rebuilt at the same time, none of them could join.
+/// `--rebuild` must be refused while the cluster needs the node's data. If two of three nodes were rebuilt at the same
+/// time, no majority would be left to let them join again.
 #[test]
 fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
     let mut cluster = Cluster::start(3);
@@ -112,7 +113,8 @@ fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
     cluster.settled_history("t");
 }
 
-/// Flips a bit of the message with the id `id` in a node's log. Returns the segment.
+/// Finds the message with the id `id` in a node's log, and flips one of its bits. Returns the path of the damaged
+/// segment file.
 pub(super) fn damage_message(cluster: &Cluster, at: usize, id: &str) -> std::path::PathBuf {
     let files = fs::read_dir(cluster.node_folder(at).join("log")).expect("a log");
     let found = files.map(|file| file.expect("a file").path()).find_map(|path| {
@@ -153,7 +155,8 @@ fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_sta
     }
 }
 
-/// Regression: the cluster kept its id, so a subscriber waited at its old offset and skipped the new messages.
+/// Giving up committed entries must create a cluster with a new id. If the id stayed the same, a subscriber would wait
+/// at its old offset and skip the new messages that reuse lower offsets.
 #[test]
 fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     let mut cluster = Cluster::start_with_long_timeouts();
@@ -196,7 +199,8 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     assert!(new_id.is_string() && new_id != old_id, "{new_id}");
 }
 
-/// Regression: the node advised giving up its whole segment, although another node had most of it.
+/// A node has lost its newest segment, but another node still has most of those entries. The damaged node must advise
+/// continuing from that other node, instead of giving up the whole segment.
 #[test]
 fn a_node_without_its_newest_segment_names_the_node_whose_log_goes_further() {
     let mut cluster = Cluster::start_with_long_timeouts();
@@ -226,7 +230,7 @@ fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
     let mut cluster = Cluster::start_with_long_timeouts();
     let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 100);
     cluster.settled_history("t");
-    // After a restart, the entry is no longer in the node's memory.
+    // Restart the follower to drop the entry from its memory, so that only the copy on disk remains.
     let damaged = cluster.follower();
     cluster.kill(damaged);
     cluster.start_node(damaged);
@@ -238,7 +242,8 @@ fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
     assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
-/// Regression: the damaged node took its last entry for an interrupted write, and elected a leader without the entry.
+/// A damaged last entry looks like an interrupted write, but it might have been committed. So the damaged node must not
+/// help to elect a leader that lacks the entry.
 #[test]
 fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
     for returns in [true, false] {
@@ -250,7 +255,8 @@ fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
         cluster.kill(damaged);
         cluster.kill(leader);
         damage_message(&cluster, damaged, &acknowledged[0]);
-        // Delete the `committed` file, from which the node could learn that the entry was flushed.
+        // Delete the `committed` file. Otherwise the node could see from that file that the damaged entry had been
+        // flushed.
         fs::remove_file(cluster.node_folder(damaged).join("log/committed")).expect("a file");
         cluster.start_node(damaged);
         cluster.start_node(behind);
@@ -321,7 +327,8 @@ fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
     let mut cluster = Cluster::start(1);
     let (mut conn, text) = (cluster.conn(0), "x".repeat(1_000_000));
     publish(&cluster, 0, 70_000, 1);
-    // The index must reach 64 entries beyond the first segment of the log.
+    // Publish enough that the index extends 64 entries beyond the log's first segment. Only then does a starting node
+    // skip checking that segment.
     for n in 0..140 {
         assert!(conn.ask(&format!("PUB large {text}")).starts_with("OK "));
         publish(&cluster, 0, n, 1);
@@ -352,7 +359,7 @@ fn a_key_that_was_loaded_in_bulk_is_read_and_checked_without_its_whole_entry() {
     let node = cluster.wait_for_leader();
     let mut conn = cluster.conn(node);
     let value = |key: usize| format!("{key:x>1999}.");
-    // These entries take more than twice the memory that a node has for partly read ones.
+    // Write more than twice as much as fits into the node's cache of partly read entries.
     for batch in 0..40 {
         conn.check_answer("BATCH 500", "OK batch 500");
         for key in batch * 500..(batch + 1) * 500 {

@@ -10,7 +10,7 @@ pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
     cluster.open_nats_ports();
     fs::create_dir(cluster.data_root()).expect("a folder");
     for (at, mib) in disks_mib.iter().enumerate() {
-        // The sixth argument of a node is its data root.
+        // `$6`, the sixth argument of the node's command line, is its data root. Mount the tmpfs there.
         let inside = format!(r#"mount -t tmpfs -o size={mib}m tmpfs "$6" && exec "$0" "$@" >&2"#);
         let path = cluster.path(&format!("start-{at}"));
         fs::write(
@@ -25,7 +25,7 @@ pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
     cluster
 }
 
-/// Fills the disks with the topic `big`, sends `command`, and checks that all nodes take messages again.
+/// Fills the disks with the topic `big`, sends `command`, and checks that all nodes accept messages again.
 fn check_freed_by(command: &str, disks_mib: &[u32]) {
     let cluster = start_on_disks(disks_mib);
     let text = "x".repeat(500_000);
@@ -57,19 +57,21 @@ fn check_freed_by(command: &str, disks_mib: &[u32]) {
 #[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
 fn deleting_the_big_topic_frees_full_disks() {
     check_freed_by("TOPIC big --delete", &[120, 120, 120]);
-    // The leader has space, and appends records that its followers refuse.
+    // Here the leader's disk is larger. So the leader keeps appending records while its followers, whose disks are
+    // full, refuse them.
     check_freed_by("TOPIC big --purge", &[200, 120, 122]);
     check_freed_by("TOPIC big --set --max-age 3000", &[120]);
 }
 
-/// Regression: the disk stayed full, because the copies of the live records at the start of the log found no space.
+/// To free a disk, cleaning must first copy the live records at the start of the log. There must be space for these
+/// copies even on a full disk, or the disk would stay full.
 #[test]
 #[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
 fn a_warning_comes_first_and_deleting_behind_live_records_frees_full_disks() {
     let cluster = start_on_disks(&[100]);
     let text = "x".repeat(500_000);
     let status = || cluster.status(0).expect("a status");
-    // The node's first sample of its disk must precede the growth.
+    // Wait until the node has taken its first sample of disk usage. Otherwise it could not see that the usage grows.
     cluster.await_answer(0, "PUB first message", "OK ");
     wait_for("a second has passed", TIMEOUT, || {
         (status()["uptime_ms"].as_u64() > Some(1_500)).then_some(())
@@ -134,7 +136,8 @@ fn full_disks_cost_a_running_job_no_attempt() {
     cluster.await_answer(0, "PULL jobs g", "RECORD");
 }
 
-/// Regression: no worker could join, no job with a result could finish, and rates and retries stood still.
+/// Workers must be able to drain a queue on full disks: they can join, jobs with results can finish, and rate limits
+/// and retries keep working.
 #[test]
 #[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
 fn a_queue_on_full_disks_is_worked_off() {
@@ -156,7 +159,8 @@ fn a_queue_on_full_disks_is_worked_off() {
     conn.send(format!("PUB q late\nNACK {}\n", next_job()));
     let (late, nacked) = (conn.line(), conn.line());
     assert!(nacked.starts_with("OK "), "{nacked}");
-    // The late publish may succeed, because closing a file can free a little disk space. Count it if so.
+    // Count the late job if its publish succeeded. That can happen, because closing a file can free a little disk
+    // space.
     jobs += u32::from(late.starts_with("OK "));
     assert!(conn.ask(&format!("REJECT {}", next_job())).starts_with("OK "));
     // The results are larger than their jobs, so not all of them fit on the disk.

@@ -51,7 +51,8 @@ fn await_admin_page_text(cluster: &Cluster, at: usize, path: &'static str, text:
     });
 }
 
-/// Regression test: the leader stayed ready and kept leading, so that stopping one follower stopped the cluster.
+/// A leader whose disk hangs must report that it is not ready, and must give up its leadership. If it kept leading,
+/// stopping just one follower would stop the cluster.
 #[test]
 fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
     let mut cluster = start_cluster();
@@ -69,7 +70,8 @@ fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
     let leader = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
     await_admin_page_text(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
 
-    // Restart a healthy node. Its Lamport time then exceeds the upper bound that the hung node has saved on its disk.
+    // Restart a healthy node. Its Lamport time then jumps beyond the upper bound that the hung node has saved on disk,
+    // and the hung node cannot save a new bound.
     cluster.stop(others[0]);
     cluster.start_node(others[0]);
     cluster.await_answer(others[0], "PUB t --id 3 x", "OK ");

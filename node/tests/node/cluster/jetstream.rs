@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::support::{TIMEOUT, cluster::Cluster};
 
-/// Starts three nodes. `network` chooses their timeouts.
+/// Starts three nodes. `network` is the value of the setting `network`, such as `lan`, which determines their timeouts.
 fn start_cluster(network: &str) -> Cluster {
     let mut cluster = Cluster::with_nodes(3);
     cluster.open_nats_ports();

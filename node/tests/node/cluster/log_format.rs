@@ -1,4 +1,4 @@
-//! Tests the switches of the log format, and the limits that come with them.
+//! Tests switching a cluster to a newer log format, and the limits that a switch introduces.
 
 mod pin;
 
@@ -42,7 +42,8 @@ fn start_in_format(format: &str) -> Cluster {
     cluster
 }
 
-/// Returns a killed cluster in format 1 whose nodes have saved each other's versions.
+/// Starts a cluster in log format 1, waits until each node has saved the versions of its peers in `peers.json`, and
+/// kills all nodes.
 fn killed_cluster() -> Cluster {
     let mut cluster = Cluster::with_nodes(3);
     for at in 0..3 {

@@ -1,7 +1,7 @@
 //! Tests a cluster over several machines that are replaced, added, removed and moved while clients publish and read.
 //!
-//! Each machine is a network namespace with its own address, and a bridge connects them. If this process may not create
-//! namespaces, each machine is an address of the loopback interface.
+//! Each machine is a network namespace with its own address, and a bridge connects them. If this process lacks the
+//! permission to create namespaces, each machine is an address of the loopback interface instead.
 
 use std::{
     fs::File,
@@ -57,8 +57,8 @@ const CREATE_NAMESPACES: &str = r#"
     done
 "#;
 
-/// Removes the names of the namespaces. A namespace ends with its last process and the last open file that refers to
-/// it, so none remains when the test process is killed.
+/// Removes the names of the namespaces. The kernel then keeps a namespace only while a process or an open file refers
+/// to it. So no namespace is left behind if the test process is killed.
 const REMOVE_NAMESPACE_NAMES: &str = r#"for at in $(seq 0 "$2"); do ip netns del "$1-$at"; done"#;
 
 struct Machines {
@@ -107,7 +107,8 @@ impl Machines {
         self.run_in_namespace(at + 1, what)
     }
 
-    /// Gives the machine of a node an address in the network number `network`, instead of its former address.
+    /// Replaces the address of the node `at`'s machine with an address in the subnet number `network`, and returns the
+    /// new address.
     fn set_address(&self, at: usize, network: u8) -> IpAddr {
         let host = u8::try_from(at + 1).expect("few machines");
         if self.namespaces.is_empty() {
@@ -149,7 +150,8 @@ fn start_reader(nodes: Arc<Mutex<Vec<SocketAddr>>>) -> JoinHandle<Vec<String>> {
     })
 }
 
-/// Reads on from the message after `ids`. Returns an error if the connection ends before [`LAST_ID`].
+/// Subscribes after the messages that are already in `ids`, and appends the ids of further messages. Returns an error
+/// if the connection ends before [`LAST_ID`].
 fn resume_reading(mut conn: Conn, ids: &mut Vec<String>) -> io::Result<()> {
     let answer = conn.try_ask(&format!("SUBSCRIBE t --from {}", ids.len() + 1))?;
     if !answer.starts_with("OK ") {
@@ -220,7 +222,8 @@ impl MultiMachineCluster<'_> {
         wait_for_vote(&self.cluster, 3);
     }
 
-    /// Adds one node that runs before the request, and one that is started after it.
+    /// Adds two nodes. n5 is already running when the cluster is asked to add it. n6 is started only after that
+    /// request.
     fn grow_to_five(&mut self) {
         self.add_to_config(4);
         self.start(4);
@@ -238,7 +241,7 @@ impl MultiMachineCluster<'_> {
         wait_for_vote(&self.cluster, 5);
     }
 
-    /// Removes the leader twice. It hands leadership over first.
+    /// Removes the current leader from the cluster, twice. Each leader hands over its leadership before it is removed.
     fn shrink_to_three(&mut self) {
         for rest in [4, 3] {
             let leader = self.cluster.wait_for_leader();
@@ -327,7 +330,8 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
     });
 }
 
-/// Regression test: the member stayed in the group for hours, and its jobs became dead letters that no worker had seen.
+/// A member whose machine has vanished must soon be removed from its group. Otherwise it would keep receiving jobs, and
+/// they would become dead letters that no worker has seen.
 #[test]
 fn a_member_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
     let machines = Machines::create(2);

@@ -168,7 +168,7 @@ fn a_dead_node_is_replaced_in_one_step() {
     let left = change_voters(&cluster, other, &replace_request(&node_id(dead), "n4"));
     assert!(left.len() == 3 && !left.contains(&node_id(dead)), "{left:?}");
     wait_for_vote(&cluster, 3);
-    // The same request again succeeds, although the dead node is no member any more.
+    // Repeating the request must succeed, although the dead node is no longer a member.
     assert_eq!(
         change_voters(&cluster, other, &replace_request(&node_id(dead), "n4")).len(),
         3
@@ -201,7 +201,8 @@ fn an_addition_continues_when_the_leader_is_lost() {
     assert_eq!(voters(&serde_json::from_str(&body).expect("JSON")).len(), 4);
 }
 
-/// Regression: a mistyped name blocked every other change for ten minutes.
+/// A request to add a mistyped node name waits up to ten minutes, and blocks every other change meanwhile. Removing
+/// that name must cancel the wait.
 #[test]
 fn the_wait_for_a_node_that_does_not_exist_is_cancelled_by_its_removal() {
     let cluster = Cluster::start(3);
@@ -263,8 +264,8 @@ fn an_unsafe_or_impossible_change_is_refused_with_the_way_out() {
     );
 }
 
-/// A node was started once with another, empty data folder, and so became a new member. When it is started with its old
-/// folder again, it must take its place again.
+/// A node is started once with a different, empty data folder, and so joins as a new member. When it is restarted with
+/// its old folder, it must become a member again.
 #[test]
 fn an_old_data_folder_takes_its_place_again() {
     let mut cluster = Cluster::start(3);

@@ -138,8 +138,8 @@ fn a_cluster_forms_when_all_nodes_answer_or_the_missing_one_is_excluded() {
         });
     }
     cluster.conn(0).check_answer("PUB t a", "ERR not_leader");
-    // The node belongs to no cluster yet, so it cannot know which records the topic has. It must return an error and
-    // not an empty topic.
+    // The node has not joined a cluster yet, so it cannot tell which records the topic has. It must return an error
+    // instead of reporting an empty topic.
     for command in ["HISTORY t 9", "READ t --local", "SUB t"] {
         let answer = cluster.conn(0).ask(command);
         assert!(answer.starts_with("ERR unavailable "), "{command}: {answer}");

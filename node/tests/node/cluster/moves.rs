@@ -65,8 +65,8 @@ fn running_nodes_find_a_node_that_has_moved() {
         wait_for_stored_port(&cluster, moved);
         let (id, port) = (node_id(moved), cluster.port(moved));
         let notice = format!("{id} is at 127.0.0.1:{port}, but cluster.yaml said");
-        // Check this only in the first round, because in later rounds a node may be back at the address in
-        // `cluster.yaml`.
+        // Check this only in the first round. In later rounds, a node can be back at the address that `cluster.yaml`
+        // lists, and then there is no warning.
         if round == 0 {
             wait_for("the others report the old address in their file", TIMEOUT, || {
                 let warns = |at| Some(cluster.status(at)?["warnings"].to_string().contains(&notice));
@@ -99,8 +99,9 @@ fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
     assert_eq!(message_ids(&original, "t"), ["shared", "original"]);
 }
 
-/// Regression: after the copied cluster had stored its new addresses, it read the missing member's address from the
-/// membership, and so reached the original cluster. It then replaced the other members of the original.
+/// The copied cluster's configuration lacks one member. The copy must not fall back to that member's address in the
+/// stored membership, because the address belongs to the original cluster. If the copy reached the original, it could
+/// replace the original's other members.
 #[test]
 fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
     let mut original = Cluster::start(3);
@@ -129,7 +130,8 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     assert_eq!(message_ids(&original, "t"), ["shared", "original"]);
 }
 
-/// Regression: the copies of n1 and n2 took over the original n3, which then refused the originals of n1 and n2.
+/// The copies of n1 and n2 have new addresses, but their configuration still lists the original n3. They must refuse to
+/// start. Otherwise they would take over n3, and n3 would then refuse the original n1 and n2.
 #[test]
 fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     let mut cluster = Cluster::start(3);
@@ -169,7 +171,7 @@ fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     cluster.start_node(copied);
     cluster.wait_for_leader();
     let id = node_id(copied);
-    // As on another machine, the copy cannot find the original folder.
+    // Delete `origin.json`, so that the copy cannot find the original folder. This simulates a copy on another machine.
     fs::remove_file(folder.join(&id).join("origin.json")).expect("the record of the origin");
     // The copy has a port of its own in its `cluster.yaml`.
     let config = fs::read_to_string(cluster.config()).expect("a configuration");

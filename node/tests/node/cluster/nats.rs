@@ -49,7 +49,8 @@ impl Client {
         [self.line(), self.line()]
     }
 
-    /// Sends a request with lines of `headers`, and returns its answer. No other message may arrive meanwhile.
+    /// Sends a request, and returns its answer. `headers` has one header per line. The caller must ensure that no other
+    /// message arrives meanwhile.
     fn request(&mut self, subject: &str, headers: &str, body: &str) -> Value {
         let (block, inbox) = (
             format!("NATS/1.0\r\n{}\r\n", headers.replace('\n', "\r\n")),
@@ -80,7 +81,7 @@ impl Client {
         );
     }
 
-    /// Waits until a stream has this number of messages and this last sequence.
+    /// Waits until `stream` has the `expected` state: `[number of messages, last sequence]`.
     fn await_state(&mut self, stream: &str, expected: [u64; 2]) {
         wait_for(
             &format!("{stream} has the messages and the end {expected:?}"),
@@ -92,14 +93,15 @@ impl Client {
         );
     }
 
-    /// Returns whether this client's node knows a subscriber of `subject`. If it does, an empty request is sent there.
+    /// Sends an empty request to `subject`, and returns whether this client's node knows a subscriber for it. Note that
+    /// the subscriber receives this request.
     fn has_responder(&mut self, subject: &str) -> bool {
         let answer = self.send_and_flush(&format!("SUB probe 99\nPUB {subject} probe 0\n\nUNSUB 99"));
         assert!(answer.is_empty() || answer[1] == "NATS/1.0 503", "{answer:?}");
         answer.is_empty()
     }
 
-    /// Waits until this client's messages reach all earlier subscriptions of `other`.
+    /// Waits until every subscription that `other` has made so far receives the messages that this client publishes.
     fn await_subscriptions_of(&mut self, other: &mut Self) {
         let subject = format!("known.{}", rand::random::<u64>());
         other.send_and_flush(&format!("SUB {subject} 98\nUNSUB 98 1"));
@@ -144,7 +146,8 @@ fn messages_requests_and_queue_groups_cross_the_nodes() {
     first.await_subscriptions_of(&mut third);
     second.await_subscriptions_of(&mut first);
 
-    // The responder's node learns of the reply's subject before it gets the request.
+    // Subscribe to the reply subject and send the request without a pause. The responder's node must learn of the
+    // subscription before it receives the request, or the reply would be lost.
     first.send_and_flush("SUB _INBOX.a 1\nPUB orders.eu _INBOX.a 4\nping");
     assert_eq!(second.message(), ["MSG orders.eu 1 _INBOX.a 4", "ping"]);
     second.send_and_flush("PUB _INBOX.a 4\npong");
@@ -198,7 +201,7 @@ fn a_slow_subscriber_is_disconnected_and_a_cut_link_drops_counted_messages() {
     distant.send_and_flush("SUB large 1");
     publisher.await_subscriptions_of(&mut distant);
 
-    // Cut only the direction from n1 to n2. The other direction stays open, so that n1 keeps its connection.
+    // Cut only the direction from n1 to n2. n1 still hears from n2, so it does not close its connection.
     let cut = json!({"kind": "cut", "node": "n1", "to": "n2", "amount": 1});
     assert_eq!(cluster.post(0, "/faults/set", &cut.to_string()).unwrap().0, 200);
     let message = format!("PUB large 1000000\r\n{}\r\n", "x".repeat(1_000_000));

@@ -1,5 +1,6 @@
-//! Tests `--force-new-cluster`: after the loss of most nodes for good, a survivor must continue alone with all of its
-//! data, and new nodes must join it. While the old cluster has a majority, nothing may change.
+//! Tests `--force-new-cluster`. After most nodes are permanently lost, a survivor must continue alone with all of its
+//! data, and new nodes must be able to join it. If the old cluster still has a majority, the option must change
+//! nothing.
 
 use std::{fs, path::Path, process::Command, thread, time::Duration};
 
@@ -47,7 +48,7 @@ fn expect_refused_start(cluster: &mut Cluster, at: usize, options: &[&str]) -> S
     fs::read_to_string(path).expect("standard error")
 }
 
-/// Copies the data folders of all nodes as `cp -a` does. A running node may delete a file meanwhile.
+/// Copies the data folders of all nodes with `cp -a`. A running node can delete a file during the copy.
 fn copy_folders(from: &Path, to: &Path) {
     let copied = Command::new("cp")
         .arg("-a")
@@ -94,8 +95,8 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     let mut conn = cluster.conn(cluster.wait_for_leader());
     conn.check_answer("PUB t --id m-3 message", "OK duplicate m-3");
 
-    // Restart all nodes, the survivor first and again with `--force-new-cluster`, as if its service file still had the
-    // option.
+    // Restart all nodes, the survivor first. Pass `--force-new-cluster` to the survivor again, as if the option had
+    // been left in its service file.
     cluster.kill_all();
     cluster.start_node_with(survivor, FORCE_OPTIONS);
     wait_for("the option is ignored", TIMEOUT, || {
@@ -110,7 +111,8 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, survivor), new);
 
-    // After one start without `--force-new-cluster`, the option must work again for the next loss of the majority.
+    // Start the survivor once without `--force-new-cluster`. After that, the option must work again when the majority
+    // is lost the next time.
     cluster.kill(survivor);
     cluster.start_node(survivor);
     cluster.settled_history("t");
@@ -153,7 +155,8 @@ fn a_crash_leaves_the_old_or_the_new_cluster() {
     let acknowledged = publish(&cluster, 0..10);
     let survivor = cluster.wait_for_leader();
     cluster.kill_all();
-    // Some of these processes end before they change anything, others after the new cluster has elected its leader.
+    // Interrupt the survivor after increasing delays. Some runs end before they have changed anything, and others end
+    // after the new cluster has elected its leader.
     for delay_ms in (0..200).step_by(10) {
         cluster.start_node_with(survivor, FORCE_OPTIONS);
         thread::sleep(Duration::from_millis(delay_ms));

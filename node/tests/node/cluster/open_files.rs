@@ -67,7 +67,8 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
 fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    // This test needs the short timeouts: if the waiting leader sends no heartbeats, the followers must replace it.
+    // Use the short timeouts. If the leader stopped sending heartbeats while it waits for a file descriptor, the
+    // followers would then replace it quickly enough for this test to notice.
     let cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);

@@ -1,4 +1,5 @@
-//! Tests a `cluster.yaml` that leads to nodes of different clusters: only one of the clusters may serve clients.
+//! Tests a `cluster.yaml` whose addresses belong to nodes of different clusters. At most one of these clusters is
+//! allowed to serve clients.
 
 use crate::support::{TIMEOUT, cluster::Cluster, rows::id_in_answer, wait_for};
 
@@ -73,7 +74,8 @@ fn a_copied_node_never_reaches_a_member_that_its_file_does_not_name() {
     assert_eq!(original.settled_history("t").len(), 1);
 }
 
-/// Regression: the old cluster called the address of its former member, and the new node joined it.
+/// A new node starts at the address of a member of an old cluster, so the old cluster connects to it. The new node must
+/// not join that cluster.
 #[test]
 fn a_new_node_at_the_address_of_a_member_waits_for_the_nodes_of_its_own_configuration() {
     let mut cluster = Cluster::start_with_long_timeouts();

@@ -1,4 +1,4 @@
-//! Tests how a cluster is recovered after a log entry has made `apply` panic.
+//! Tests how to recover a cluster after a log entry has caused `apply` to panic.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use crate::{
     support::{cluster::Cluster, rows::parse_rows},
 };
 
-/// Runs a node until it ends with `code`. Returns what it has logged and printed.
+/// Starts a node, and waits until it exits with `code`. Returns its log and its standard error.
 fn run_to_end(cluster: &mut Cluster, at: usize, options: &[&str], code: i32) -> String {
     let stderr = cluster.path(&format!("n{}.stderr", at + 1));
     let files = [stderr, cluster.node_folder(at).join("logs/console.log")];
@@ -50,7 +50,7 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
         (&options[1..], 2, "ignored --give-up-entry"),
         (&[options[0], options[1], "0"], 2, "keeps no earlier state"),
         (&[options[0], options[1], "9999"], 2, "Use a node that has entry"),
-        // Regression: after a first attempt that did not name the entry, the node ignored the correct command.
+        // Make a first attempt without `--give-up-entry`. The node must still act on the correct command afterwards.
         (&[options[0], "--prepare"], 0, "is now the only member"),
         (&options[..], 2, "run this command once with --prepare"),
         (
@@ -63,7 +63,8 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
         assert!(said.contains(words), "{said}");
     }
 
-    // Neither options that are left over nor a repeated command delete the new cluster's messages.
+    // Restart with the recovery options still set, twice, and then without them. These starts must not delete the
+    // new cluster's messages.
     for (options, id) in [(&options[..], "first"), (&options[..], "second"), (&[], "third")] {
         cluster.start_node_with(at, options);
         cluster.wait_for_leader();

@@ -1,5 +1,5 @@
-//! Tests nodes that are suspended, hang or have no majority. They must answer every request, and must not return
-//! outdated data as current.
+//! Tests nodes that are suspended, hang or have no majority. Such a node must answer every request, and must not
+//! present stale data as current.
 
 use std::time::{Duration, Instant};
 
@@ -109,7 +109,8 @@ fn messages_sent_while_no_majority_answers_are_published_when_it_answers_again()
     let status = |key: &str| cluster.status(leader).expect("a status")[key].clone();
     let term = status("term");
     cluster.signal(stalled, Signal::STOP);
-    // The suspended follower misses this message. So its log is too short to win an election later.
+    // Publish a message that the suspended follower misses. That follower's log is then too short to win an election
+    // later.
     let last = status("last_log_index").as_u64();
     let mut early = cluster.conn(leader);
     early.send("PUB t --id m-early before the lease ends\n");
@@ -196,7 +197,7 @@ fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old
     cluster.settled_history("t");
     let mut subscriber = cluster.conn(lagging);
     cluster.signal(lagging, Signal::STOP);
-    // Publish more data than the socket buffers to the suspended node can hold.
+    // Publish more data than fits into the socket buffers of the connection to the suspended node.
     let (mut conn, command) = (cluster.conn(leader), format!("PUB t {}", "x".repeat(100_000)));
     for _ in 1..RECORDS {
         assert!(conn.ask(&command).starts_with("OK published"));
@@ -214,7 +215,8 @@ fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old
     assert!(is_right, "{answer}");
 }
 
-/// A follower that has forwarded messages to a hung leader must not delay new messages to the next leader.
+/// A follower has forwarded messages to a leader that now hangs. These unanswered messages must not delay the new
+/// messages that the follower forwards to the next leader.
 #[test]
 fn a_hung_leader_does_not_delay_messages_to_the_next_leader() {
     let cluster = Cluster::start(3);

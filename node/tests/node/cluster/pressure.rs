@@ -15,7 +15,7 @@ use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 const CONNECTIONS: usize = 20;
 const MESSAGES: usize = 256;
 const MESSAGE_BYTES: usize = 64 << 10;
-/// How much the leader's memory may grow while messages wait: 256 MiB for the messages, and 64 MiB for connection
+/// The allowed growth of the leader's memory while messages wait: 256 MiB for the messages, and 64 MiB for connection
 /// buffers and the log.
 const MAX_GROWTH_BYTES: u64 = (256 << 20) + (64 << 20);
 

@@ -6,7 +6,7 @@ use wiber_protocol::{job::CRASH_CLAIM_MS, jobs::Declarer, work_op::WorkOutcome};
 use super::*;
 
 impl QueueFixture {
-    /// Declares a limit of attempts, and returns the limit that the queue has then.
+    /// Declares `attempts` as the queue's `max_deliveries`, and returns the value that is in effect afterwards.
     fn declare_max_attempts(&mut self, by: Option<Declarer>, attempts: u64) -> u64 {
         let mut changes = QueueChanges::default();
         changes.group.max_deliveries = Some(attempts);

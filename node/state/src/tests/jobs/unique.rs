@@ -26,7 +26,7 @@ pub(super) fn replacing_job(id: &str) -> Record {
     job_with(id, Some(terms(true, None)), None)
 }
 
-/// Returns a delayed job of `user` that replaces the job of its unique name.
+/// Returns a delayed job that `user` enqueues. If another job has the same unique name, the new job asks to replace it.
 pub(super) fn replacing_job_of_user(id: &str, user: &str, may_replace: Replaceable) -> Record {
     let terms = Terms {
         user: Some(user.into()),

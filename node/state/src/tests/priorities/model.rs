@@ -175,8 +175,8 @@ impl Model {
         });
     }
 
-    /// Moves the queue to a random offset after the last cancelled job. An earlier offset would make the queue differ
-    /// from the model, because the queue forgets that a job was cancelled once it has passed the job.
+    /// Seeks the queue to a random offset after the last cancelled job. Once the queue has passed a cancelled job, it
+    /// forgets the cancellation, but the model does not. So seeking further back would make the two differ.
     fn seek(&mut self) {
         let cancelled = self
             .jobs

@@ -1,5 +1,5 @@
-//! Makes the batches of a random log that is mostly about jobs. Its consumers live long, so that they reach rare states: many
-//! lanes, jobs that crash their workers, lost nodes, and changes of settings in between.
+//! Generates the batches of a random log that is mostly about jobs. The consumers in this log live long enough to reach
+//! rare states: many lanes, jobs that crash their workers, lost nodes, and settings that change meanwhile.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},

@@ -17,15 +17,15 @@ use tokio::{
 
 /// The largest grant, which is the maximum size of one data frame.
 pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
-/// Each side of a new channel may send this many bytes without a grant from the other side, so the first line needs no
-/// round trip.
+/// The implicit first grant. Each side of a new channel can send this many bytes without waiting for a grant, so
+/// sending the first line needs no round trip.
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
 const WRITER_PAUSE_BYTES: usize = 256 << 10;
-/// Maximum size of the unsent frames. The connection ends beyond this size.
+/// Maximum size of the unsent frames. If they exceed this size, the connection is closed.
 ///
-/// `WRITER_PAUSE_BYTES` alone is not enough, because frames without data, such as pongs, are queued without waiting. They pile
-/// up if the other side keeps sending but does not read.
+/// `WRITER_PAUSE_BYTES` alone is not enough, because it pauses only data frames. Other frames, such as pongs, are
+/// queued without waiting. They pile up if the other side keeps sending but does not read.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl FrameKind {
     }
 }
 
-/// What the channels share with the task of their connection.
+/// The state shared between the channels and the task that runs their connection.
 #[derive(Default)]
 pub(super) struct Shared {
     state: Mutex<State>,
@@ -78,7 +78,8 @@ struct State {
 struct ChannelSide {
     /// The last data frame, and how much of it was read.
     received: (Vec<u8>, usize),
-    /// The unused grants for receiving and for sending, or 0.
+    /// `may_receive` is the size of the grant that this side has issued and that is still unused. `may_send` is the
+    /// size of the unused grant from the other side. Both are in bytes, and 0 if there is no unused grant.
     may_receive: usize,
     may_send: usize,
     is_paused: bool,
@@ -146,7 +147,7 @@ impl Shared {
         u32::try_from(self.state.lock().channels.len()).unwrap_or(u32::MAX)
     }
 
-    /// Queues a ping. Without channels, ends the connection instead and returns `false`.
+    /// Queues a ping and returns `true`. If no channel is open, ends the connection instead and returns `false`.
     pub(super) fn ping_if_used(&self) -> bool {
         let state = &mut *self.state.lock();
         if state.channels.is_empty() {

@@ -11,8 +11,8 @@ use tracing::{
 use super::Line;
 
 impl Line {
-    /// Returns the line for an event. A target that is a module path is shortened to the name of its crate. The field
-    /// `emphasis = true` highlights the line.
+    /// Builds the log line for a `tracing` event. If the event's target is a module path, only the crate name is kept.
+    /// An event with the field `emphasis = true` is highlighted.
     pub fn from_event(event: &Event<'_>, at_us: i64) -> Self {
         let target = event.metadata().target();
         let mut line = Self {

@@ -47,7 +47,8 @@ impl Line {
             .expect("all keys are strings")
             .chars()
         {
-            // Escape the control characters from U+007F on, too. JSON allows them, but a terminal would execute them.
+            // Also escape the control characters from U+007F on. JSON allows them unescaped, but a terminal that shows
+            // the log would interpret them as commands.
             if wiber_protocol::text::controls_terminal(c) {
                 let _ = write!(out, "\\u{:04x}", u32::from(c));
             } else {

@@ -8,9 +8,11 @@ use parking_lot::{Condvar, Mutex};
 
 /// Maximum number of lines that wait for one output. At this limit, new lines are dropped and counted.
 pub const MAX_QUEUED_LINES: usize = 4_096;
-/// The limit for audit lines. It is higher, so that other lines cannot displace them.
+/// Audit lines are accepted until the queue holds this many lines. The limit is higher than `MAX_QUEUED_LINES`, so that
+/// a flood of other lines leaves room for audit lines.
 const MAX_QUEUED_WITH_AUDIT: usize = 4 * MAX_QUEUED_LINES;
-/// How long a program waits for an output that is stuck. At the program's end, the unwritten lines are then lost.
+/// How long a program waits for a blocked log output. If the program is exiting, lines that are still unwritten after
+/// this time are lost.
 pub const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A number of lines, and how many of them are audit lines.
@@ -27,7 +29,7 @@ impl LineCount {
     }
 }
 
-/// The lines that wait for one output.
+/// The queue of log lines that are waiting to be written to one output.
 #[derive(Debug)]
 pub struct Queue<L> {
     state: Mutex<State<L>>,
@@ -39,7 +41,7 @@ pub struct Queue<L> {
 struct State<L> {
     lines: Vec<L>,
     queued: LineCount,
-    /// The dropped lines that the output has not reported yet.
+    /// The count of dropped lines that has not yet been reported in the output.
     dropped: LineCount,
     phase: Phase,
 }
@@ -75,7 +77,8 @@ impl<L> Queue<L> {
         }
     }
 
-    /// Returns whether the thread has taken every line. It may still be writing them.
+    /// Returns whether the queue is empty. The writing thread might still be busy with lines that it has already
+    /// removed from the queue.
     pub fn is_empty(&self) -> bool {
         self.state.lock().lines.is_empty()
     }
@@ -107,8 +110,9 @@ impl<L> Queue<L> {
 pub struct Output<L>(Arc<Queue<L>>);
 
 impl<L: Send + 'static> Output<L> {
-    /// Starts the thread `name`. It calls `write` with the waiting lines, and with the count of dropped lines to report.
-    /// If `write` fails, its lines count as dropped in the next call.
+    /// Starts a thread named `name` that writes the queued lines. The thread calls `write(lines, dropped)`, where
+    /// `dropped` counts the lines that were lost and not yet reported. If `write` fails, the lines of that call are
+    /// added to `dropped` in the next call.
     pub fn start(
         name: &str,
         write: impl FnMut(Vec<L>, LineCount) -> io::Result<()> + Send + 'static,

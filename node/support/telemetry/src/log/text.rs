@@ -74,7 +74,7 @@ pub fn render_date(date: &str, coloured: bool, out: &mut String) {
     let _ = writeln!(out, "{dim}{date}{reset}");
 }
 
-/// Returns the time zone of the lines that this machine writes now.
+/// Returns the current offset of this machine's time zone from UTC, in minutes. Log lines use this time zone.
 pub fn utc_offset_min() -> i32 {
     Local::now().offset().local_minus_utc() / 60
 }
@@ -102,7 +102,7 @@ fn push_value(out: &mut String, value: &str) {
     }
 }
 
-/// Appends a value so that no part of it can pass for another field or line.
+/// Appends a value, and quotes it if necessary, so that no part of it can be mistaken for another field or line.
 fn push_quoted(out: &mut String, value: &str) {
     if !value.is_empty()
         && value
@@ -115,8 +115,8 @@ fn push_quoted(out: &mut String, value: &str) {
     }
 }
 
-/// Appends text that may come from a client. Line ends and tabs become spaces, so that the text stays on one line.
-/// Other control characters are escaped, so that they cannot control the terminal.
+/// Appends untrusted text, such as text from a client. Line ends and tabs become spaces, so that the text stays on one
+/// line. Other control characters are escaped, so that they cannot control the terminal.
 fn push_clean(out: &mut String, text: &str) {
     for (count, c) in text.chars().enumerate() {
         match c {

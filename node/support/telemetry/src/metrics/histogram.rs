@@ -9,8 +9,8 @@ use wiber_protocol::status::DurationSum;
 
 use super::Page;
 
-/// The inclusive upper bounds of the buckets. They range from the duration of a flush on a fast disk to twice the
-/// timeout of a publish.
+/// The inclusive upper bounds of the buckets. The smallest, 100 µs, is about one flush on a fast disk. The largest, 10
+/// s, is twice the timeout of a publish.
 const BUCKET_BOUNDS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,

@@ -1,9 +1,9 @@
 //! Measures how close this process is to running out of memory.
 //!
-//! The machine, the process's control group and its parent groups can each limit memory. The limit with the least free
-//! memory is reported. Its usage includes the other processes under that limit. The usage excludes the page cache,
-//! which the log fills and the kernel can reclaim. See `proc(5)`, and the kernel's `cgroup-v2.rst` and
-//! `cgroup-v1/memory.rst`.
+//! Memory can be limited by the machine, by the process's control group, and by the parent groups. This module reports
+//! the limit that has the least free memory. The reported usage includes all processes under that limit. It excludes
+//! the page cache, because the log fills that cache and the kernel can reclaim it. See `proc(5)`, and the kernel's
+//! `cgroup-v2.rst` and `cgroup-v1/memory.rst`.
 
 use std::{
     fs,
@@ -52,7 +52,7 @@ pub(super) fn render(page: &mut Page) {
     }
 }
 
-/// Returns the text of a file, which is empty if the file is missing.
+/// A function that reads a file as text. It returns an empty string if the file is missing.
 type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 
 fn tightest_limit(read: ReadFile<'_>) -> Option<Memory> {
@@ -86,7 +86,8 @@ fn cgroup_folders(read: ReadFile<'_>) -> Vec<PathBuf> {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             (is_v2 && controllers.is_empty() || !is_v2 && has_memory(controllers)).then_some(path)
         })?;
-        // Make the path relative to the mount's root, because a container may see only its own part of the hierarchy.
+        // Make the control group's path relative to the mount's root, because a container can mount just its own part
+        // of the hierarchy.
         let mut fields = mount.split(' ').skip(3);
         let (root, point) = (fields.next()?, Path::new(fields.next()?));
         let below = Path::new(path).strip_prefix(root).ok()?;
@@ -95,8 +96,8 @@ fn cgroup_folders(read: ReadFile<'_>) -> Vec<PathBuf> {
     mounts.lines().filter_map(of_mount).flatten().collect()
 }
 
-/// Returns the memory limit and usage of a control group. Returns `None` for a cgroup v2 without a limit. A cgroup v1
-/// reports a huge limit instead.
+/// Returns the memory limit and usage of a control group. If the group has no limit, the result is `None` with cgroup
+/// v2, and a huge limit with cgroup v1.
 fn cgroup_memory(read: ReadFile<'_>, folder: &Path) -> Option<Memory> {
     let number = |file: &str| read(&folder.join(file)).trim().parse::<u64>().ok();
     let stat = read(&folder.join("memory.stat"));

@@ -1,4 +1,5 @@
-//! A writer of the Prometheus text exposition format, version 0.0.4. It writes into a `String`, which cannot fail.
+//! Writes metrics in the Prometheus text exposition format, version 0.0.4. The output is a `String`, so writing cannot
+//! fail.
 
 use std::fmt::{Display, Write};
 
@@ -52,10 +53,11 @@ impl Page {
     }
 }
 
-/// Escapes a label's value. The format has no escape for most control characters, so they become text such as `\u{1b}`.
+/// Escapes a label's value. The Prometheus format has no escape for most control characters, so they are written as
+/// text such as `\u{1b}`.
 ///
-/// A value could also contain the literal text `\u{1b}`, and would then look like the escaped character. So a backslash
-/// before `u{` becomes `\u{5c}`. This way, two different values never become one series.
+/// A value could also contain the literal text `\u{1b}`. To keep it distinct from the escaped character, a backslash
+/// before `u{` is written as `\u{5c}`. So two different values never end up in the same series.
 fn label_value(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {

@@ -45,7 +45,8 @@ pub fn resident_bytes() -> Option<u64> {
 }
 
 fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
-    // Fields are numbered from 1. Field 2 is the program's name in parentheses, and may contain any character.
+    // `proc(5)` numbers the fields from 1. Field 2 is the program's name in parentheses and can contain any character,
+    // even spaces. So count the fields after the last `)`, starting with field 3.
     let seconds = |field: usize| {
         let ticks = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?;
         Some(ticks.parse::<f64>().ok()? / TICKS_PER_SECOND)

@@ -42,7 +42,7 @@ fn with_locked<T>(ledger: &SharedClientLog, change: impl FnOnce(&mut ClientLog) 
     change(&mut ledger.lock().expect("no panic"))
 }
 
-/// Publishes numbered messages, and repeats each under its id until it is acknowledged.
+/// Publishes numbered messages. Retries each message with the same id until it is acknowledged.
 async fn publish_until(stop: CancellationToken, context: Context, name: String, ledger: SharedClientLog) {
     for id in (0..)
         .map(|number| format!("{name}-{number}"))
@@ -157,8 +157,8 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
         assert_eq!(stored[&id], sequence, "{id}");
     }
 
-    // Fail only if the consumer stops making progress, because the backlog and the time to process it depend on the
-    // machine.
+    // Use no fixed time limit, because the size of the backlog and the time to process it depend on the machine. Fail
+    // only if the consumer stops making progress.
     let (mut fewest, mut progressed) = (u64::MAX, Instant::now());
     while fewest > 0 {
         let info = stream.consumer_info("worker").await;
@@ -186,7 +186,8 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
 async fn a_leader_without_a_majority_refuses_instead_of_keeping_silent() {
     let mut cluster = start_cluster("lan");
     create_orders(&connect(&cluster, 0).await).await;
-    // A busy machine can change the leader before the others are killed. The survivor must refuse in either role.
+    // On a busy machine, another node can become the leader before the other two are killed. That is harmless, because
+    // the survivor must refuse requests both as leader and as follower.
     let survivor = cluster.wait_for_leader();
     let context = connect(&cluster, survivor).await;
     (0..3)
@@ -225,8 +226,8 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     };
     let leader = cluster.wait_for_leader();
     slow_disks(5_000);
-    // The delivery must time out, but one slow flush takes only as long as the timeout. So start another flush first,
-    // which makes the delivery wait for two flushes.
+    // The delivery must time out. One slow flush is not enough, because it lasts only as long as the timeout. So start
+    // another flush first, and the delivery then has to wait for two flushes.
     let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
     wait_for("the leader flushes", TIMEOUT, || {
         let status = cluster.status(leader)?;

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::{connect, create_consumer, create_orders, fetch, publish, sequences_and_attempts, start_cluster};
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
-/// Waits until every node lists the consumer with this next offset, lag, outstanding, redelivered and given up.
+/// Waits until every node lists the consumer with the `expected` figures: `[next offset, lag, outstanding, redelivered,
+/// given up]`.
 fn await_figures(cluster: &Cluster, expected: [u64; 5]) {
     for at in cluster.running() {
         wait_for(&format!("the figures {expected:?}"), TIMEOUT, || {
@@ -62,7 +63,8 @@ async fn the_lag_of_a_consumer_counts_only_its_subjects() {
     let again = fetch(&consumer).await;
     assert_eq!(sequences_and_attempts(&again), [(4, 2)]);
     again[0].ack_with(AckKind::Nak(None)).await.unwrap();
-    // Once this acknowledgement is confirmed, the earlier answer has been applied, too.
+    // The `Nak` above is not confirmed. So send an acknowledgement that is: once its confirmation arrives, the `Nak`
+    // has been applied too.
     messages[2].double_ack().await.unwrap();
     assert!(fetch(&consumer).await.is_empty());
     await_figures(&cluster, [7, 0, 0, 1, 1]);

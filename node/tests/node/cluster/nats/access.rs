@@ -46,8 +46,8 @@ fn get(address: SocketAddr, path: &str, headers: &str) -> (u16, Value) {
 fn clients_log_in_with_a_chosen_password_or_a_token() {
     let [ann, bot] =
         [("ann", "pä ss"), ("bot", "t0k")].map(|(user, secret)| Credentials::new(user, secret).unwrap());
-    // This hash was made with Python's `hashlib.pbkdf2_hmac`. It has only 1,000 rounds, because a debug build is too
-    // slow for the usual number.
+    // This hash was computed with Python's `hashlib.pbkdf2_hmac`. It uses only 1,000 rounds, because the usual number
+    // takes too long in a debug build.
     let slow = "pbkdf2-sha256:1000:07070707070707070707070707070707:0a2e2ca405aa702af0f1ca9106acd01f111884a88658088e1a91ec2f9a0804b7";
     let quick = bot.password_hash();
     let (mut cluster, [monitor, _]) = configure_single_node(&format!(

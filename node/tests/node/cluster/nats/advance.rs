@@ -1,10 +1,11 @@
-//! Tests advance requests, with the worker on each node in turn.
+//! Tests advance requests. Each node in turn is the one that the worker connects to.
 
 use super::*;
 
 const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n";
 
-/// Returns a producer. No attempt times out during a test.
+/// Creates the stream `S` and its consumer `c`, and returns a client for publishing. The consumer's `ack_wait` is an
+/// hour, so no delivery times out during a test.
 fn set_up_producer(cluster: &Cluster) -> Client {
     let mut producer = Client::connect_to(cluster, 0);
     producer.send_and_flush("SUB stored 1");

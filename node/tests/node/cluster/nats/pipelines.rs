@@ -1,4 +1,5 @@
-//! Tests requests and messages that one client sends without waiting, and the largest atomic batches.
+//! Tests pipelining, where a client sends requests and messages without waiting for answers. Also tests atomic batches
+//! of the maximum size.
 
 use super::*;
 

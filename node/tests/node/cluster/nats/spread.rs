@@ -1,4 +1,5 @@
-//! Tests what clients on different nodes see of each other, and of the nodes.
+//! Tests NATS clients that are connected to different nodes: whether they receive each other's messages, and what they
+//! learn about the nodes.
 
 use super::*;
 
@@ -26,8 +27,9 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
     }
     admins[0].add_stream("S", json!({}));
     admins[0].add_consumer("S", "c", json!({ "deliver_subject": "out" }));
-    // Unsubscribe the readers one by one, and check the remaining readers each time. Whichever node delivers, its own
-    // reader is covered: that reader either leaves while others remain, or is the last one left.
+    // Unsubscribe the readers one by one, and check each time that the remaining readers still receive all messages.
+    // The test does not know which node delivers. With this loop, that node's own reader either leaves while others
+    // remain, or is the last one left.
     while !readers.is_empty() {
         for number in 0..20 {
             admins[1].request("S", "", &number.to_string());
@@ -73,7 +75,8 @@ fn a_lame_duck_is_not_ready_and_not_named_until_it_is_back() {
     cluster.stop(1);
     worker.conn.read_lines_until("NATS/1.0 409 Server Shutdown\r");
 
-    // Give the stopped node a new NATS port. The other nodes keep running, so they do not read the changed file.
+    // Assign a new NATS port to the stopped node. The other nodes keep running, so they do not read the changed
+    // configuration file.
     let [old, new] = [1, 3].map(|at| format!("nats: {}", cluster.nats_address(0).port() - at));
     let config = std::fs::read_to_string(cluster.config()).unwrap();
     std::fs::write(cluster.config(), config.replace(&old, &new)).unwrap();

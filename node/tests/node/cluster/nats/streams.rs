@@ -1,4 +1,5 @@
-//! Tests what streams do by themselves, over restarts and without a client on the leader.
+//! Tests the actions that streams take without a request: expiring messages, and publishing schedules, markers and
+//! advisories. These must work across restarts, and when no client is connected to the leader.
 
 use std::time::Duration;
 

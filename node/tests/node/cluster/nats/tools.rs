@@ -1,4 +1,4 @@
-//! Tests the answers that the tools of NATS rely on, and the requests that must have no effect.
+//! Tests the answers that the NATS tools rely on. Also tests that certain requests have no effect.
 
 use super::*;
 

@@ -1,5 +1,6 @@
-//! Tests that unique names and keys stay taken while a handler runs, and never make jobs wait for each other. The same
-//! scenarios in log format 5 must still show the faults of that released format.
+//! Tests that a job keeps its unique name and its key while its handler runs, and that names and keys never make two
+//! jobs wait for each other. Log format 5 was released with faults here and must not change, so the tests also check
+//! that those faults still occur in format 5.
 
 use wiber_protocol::{
     job_op::Replaceable,

@@ -1,5 +1,6 @@
-//! Sends random requests about steps, children, unique names and keys. The expected checksum for log format 5 comes
-//! from running the same requests on release a80f61d9, so a change of the generator must not alter those requests.
+//! Sends random requests about steps, children, unique names and keys. The expected checksum for log format 5 was
+//! recorded by running the same requests on release a80f61d9. If you change the generator, it must still produce
+//! exactly those requests.
 
 use wiber_protocol::{
     job_op::Unique,
@@ -108,8 +109,8 @@ fn checksum(seed: u64, switch_at: Option<u64>) -> u32 {
             _ => vec![from_step_capable_worker(WorkAction::Pull { token, max: 1 })],
         };
         sum = crc32c::crc32c_append(sum, format!("{:?}", case.apply(records)).as_bytes());
-        // Reverse the snapshot's bytes before adding them to the checksum. A snapshot ends with its own CRC, which
-        // could otherwise cancel out its contents.
+        // Reverse the snapshot's bytes before adding them to the checksum. A snapshot ends with its own CRC, and a CRC
+        // over data followed by that data's CRC can be the same for any data.
         let mut saved = Vec::from(&case.state.snapshot().encode().unwrap()[..]);
         saved.reverse();
         sum = crc32c::crc32c_append(sum, &saved);

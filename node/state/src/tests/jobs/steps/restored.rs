@@ -18,7 +18,7 @@ impl QueueFixture {
         .unwrap()
     }
 
-    /// Restores into another cluster, and resumes the queue there.
+    /// Restores `export` into a new cluster, resumes the queue there, and returns that cluster's fixture.
     fn restored(&self, export: &Export) -> Self {
         let mut target = Self::new();
         target.wait(777_000);
@@ -150,7 +150,8 @@ fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
         child.topic = "far".into();
     }
     case.apply(step(parent, "j", children_piece(0, false), all));
-    // The children's queue is not restored, so the join gets a task that wakes the parent.
+    // The backup omits the children's queue `far`, so the children never finish. The restore therefore adds a task to
+    // the join, and that task wakes the parent.
     assert_eq!(case.restored(&case.backup(&["q"], 0)).states("p"), "waiting");
     for queues in [&["q"][..], &["far", "q"]] {
         let (export, mut target, mut records) = (case.backup(queues, 0), QueueFixture::new(), Vec::new());

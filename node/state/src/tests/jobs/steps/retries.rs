@@ -1,5 +1,6 @@
-//! Tests the child results that a parent needs, and what a retry of the parent repairs. The same scenarios in log
-//! format 5 must still show the faults of that released format.
+//! Tests how a parent job depends on the results of its children, and what happens to the children when the parent is
+//! retried. Log format 5 was released with faults here and must not change, so the tests also check that those faults
+//! still occur in format 5.
 
 use wiber_protocol::{job_op::HEADER_FAILED_JOIN, jobs::HEADER_RESULT_ERROR};
 
@@ -94,8 +95,8 @@ fn a_retry_renews_only_the_children_without_results_also_from_before_the_switch(
     case.pull_and_answer(Verdict::Ack);
     let child = case.pull_with_steps();
     assert_eq!(case.step(child, "charge", VALUE_STEP, ""), Ok(Stepped::Known));
-    // Drop the child's result a second time. The child must not be rerun without another retry, or it could run for
-    // ever.
+    // Drop the child's result a second time. The child must now stay done until the parent is retried again. Otherwise
+    // a child whose result is always dropped would be rerun for ever.
     case.answer_with(child, Verdict::Ack, DROPPED_RESULT_HEADER);
     case.pull_and_answer(Verdict::Ack);
     case.pull_and_answer(Verdict::Ack);

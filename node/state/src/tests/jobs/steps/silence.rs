@@ -1,4 +1,4 @@
-//! Tests that a member which has once missed a deadline still gets the jobs with steps.
+//! Tests that a member still receives jobs with steps after it has missed a deadline once.
 
 use super::*;
 
