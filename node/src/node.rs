@@ -68,7 +68,8 @@ pub(crate) async fn run(
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
     let hub = port.hub.clone();
-    // Divide the connection limit among the client ports. The two HTTP ports share a limit in the same way.
+    // Divide `limits.clients` among the client ports. Further down, `limits.admin` is likewise divided between the
+    // admin port and the monitoring port.
     let listeners = [
         (ports.nats, nats::Transport::Tcp),
         (ports.nats_websocket, nats::Transport::WebSocket),

@@ -237,8 +237,8 @@ fn open_folder(
             target.display()
         );
     }
-    // With `--prepare`, skip `settle`, because it may wait for other nodes. The normal start that follows runs it
-    // instead.
+    // With `--prepare`, skip `resolve_unused_restore`, because it can block waiting for other nodes. The normal start
+    // that follows `--prepare` calls it instead.
     let is_restored = !args.prepare
         && unstarted::resolve_unused_restore(&args.data_root, spec, config, now_us, cli::print_to_stderr)?;
     let aside = if args.rebuild && !is_restored {
@@ -263,9 +263,9 @@ fn open_folder(
     Ok((folder, aside))
 }
 
-/// Fails if the data folder belongs to another cluster than the one that `cluster_id` names. This applies only to a
-/// cluster that was founded from empty folders. A restored cluster always has a new id, so its nodes only log a
-/// warning.
+/// Fails if the data folder belongs to a different cluster than `cluster_id` in `cluster.yaml`. The check applies only
+/// to a cluster that was founded from empty folders. A restored cluster always has a new id, so its nodes only log a
+/// warning about the mismatch.
 fn check_cluster(file: &ConfigFile, identity: &Identity, folder: &DataDir) -> anyhow::Result<()> {
     let founding = identity
         .founding

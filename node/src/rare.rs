@@ -1,7 +1,7 @@
-//! Waits for a rare event in a task that is woken often.
+//! Makes it cheap for a busy task to wait for a rare event.
 //!
-//! A task polls all its futures at each wake-up. A connection has five futures that only wait for the connection's end, and
-//! polling most of them takes a lock.
+//! A task polls all its futures at each wake-up. Five futures of a connection only wait for the connection to end, and
+//! most of them acquire a lock when polled. This module skips such polls until the future itself is woken.
 
 use std::{
     pin::pin,

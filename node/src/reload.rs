@@ -13,13 +13,13 @@ use wiber_protocol::{
 
 use crate::security::{Access, open_access_warning, tls_files};
 
-/// The configuration with which a node has started.
+/// The configuration that the node was started with.
 pub(crate) struct Settings {
     pub path: PathBuf,
     pub file: ConfigFile,
     pub own: NodeEntry,
     pub access: Access,
-    /// An address on which the node listens, if possible one that other machines reach.
+    /// One of the node's listening addresses. An address that other machines can reach is preferred.
     pub address: std::net::IpAddr,
 }
 
@@ -82,7 +82,7 @@ impl Reloader {
         result
     }
 
-    /// Returns the keys in which the members' files differ now.
+    /// Compares the members' `cluster.yaml` files, and returns the keys whose values differ.
     pub(crate) async fn differences(&self) -> Vec<Difference> {
         self.broker.compare_config_files().await
     }

@@ -39,14 +39,14 @@ const FORMER_KEY_TIME: Duration = Duration::from_mins(10);
 #[derive(Clone, Default)]
 pub(crate) struct Access {
     rules: watch::Sender<Arc<Rules>>,
-    /// Whether this handle is for a NATS port. Neither nodes nor gateways use those ports, so the exceptions for them
-    /// do not apply.
+    /// Whether this handle is for a NATS port. Nodes and gateways never connect to a NATS port, so their exemptions
+    /// from the login do not apply there.
     is_nats: bool,
 }
 
 impl Access {
-    /// Reads and checks the files of the node `own`, and replaces the rules. `path` is that of the configuration `file`.
-    /// Changes nothing if it fails. Blocks the thread.
+    /// Reads and checks the TLS files and users of the node `own`, and replaces the rules. `path` is the location of
+    /// the configuration `file`. On failure, the old rules stay in force. Blocks the thread.
     pub(crate) fn load(&self, file: &ConfigFile, path: &Path, own: &NodeEntry) -> anyhow::Result<()> {
         let before = self.rules();
         let users = file
@@ -115,8 +115,8 @@ impl Access {
         self.rules.borrow().clone()
     }
 
-    /// Returns the node's TLS settings, or `None` if `cluster.yaml` has no `tls:`. Whether there are any does not
-    /// change while the node runs.
+    /// Returns the node's TLS settings, or `None` if `cluster.yaml` has no `tls:`. TLS cannot be turned on or off while
+    /// the node runs.
     pub(crate) fn security(&self) -> Option<Arc<Security>> {
         self.rules.borrow().security.clone()
     }
@@ -128,8 +128,8 @@ struct Rules {
     security: Option<Arc<Security>>,
     /// `None` if every client that may connect has all rights.
     users: Option<users::Users>,
-    /// The hosts whose connections need no password, like those from this machine. Used with `users` but without TLS,
-    /// because there are then no certificates to distinguish nodes and gateways from other clients.
+    /// The hosts that can connect without a password, as loopback clients can. Used only with `users` and without TLS.
+    /// Nodes and gateways have no certificates in that setup, so they are recognized by their addresses.
     machines: Vec<String>,
     /// The user of a NATS client that sends no login.
     guest: Option<Arc<users::Account>>,
@@ -238,7 +238,8 @@ impl Security {
     }
 }
 
-/// Returns a warning if strangers can use the node `id`, which listens on `address`.
+/// Returns a warning if the node `id` listens on a non-loopback `address` without requiring both TLS and a login.
+/// `insecure: true` suppresses the warning.
 pub(crate) fn open_access_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
     if file.insecure || address.to_canonical().is_loopback() {
         return None;

@@ -1,4 +1,4 @@
-//! How the ports for clients read from their connections.
+//! Buffer sizes, timeouts and stream types for reading from client connections.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// the broker's input budget.
 pub(crate) const READ_BYTES: usize = 64 << 10;
 
-/// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
-/// while it reads the next ones. Yielding more often is slower, because every batch has a fixed cost.
+/// A connection yields to other tasks after it has read this many bytes in a row. This lets the node replicate the
+/// first messages while the connection reads the following ones. Yielding more often lowers throughput, because every
+/// batch has a fixed cost.
 pub(crate) const YIELD_AFTER_BYTES: usize = 512 << 10;
 
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.

@@ -1,11 +1,12 @@
 //! Carries NATS messages between the nodes.
 //!
 //! A node with a NATS port or with streams opens an extra connection to the node-to-node port of every other member, so
-//! that a burst of messages delays no heartbeat. On this connection, the node sends its subscriptions and its messages
-//! as a NATS client would ([`super::op`]). The byte stream is split into frames at arbitrary points. Subscriptions and
-//! messages travel in order, so a responder's node knows the subscription to the reply before it gets the request.
+//! that a burst of messages cannot delay heartbeats. On this connection, the node sends its subscriptions and its
+//! messages as a NATS client would ([`super::op`]). The byte stream is split into frames at arbitrary points.
+//! Subscriptions and messages travel in order. So the requester's subscription to the reply subject reaches the
+//! responder's node before the request arrives.
 //!
-//! Both ends send an empty frame when they have nothing else to send, and close a connection that stays silent.
+//! An idle end sends empty frames as keepalives. Each end closes the connection if it receives nothing for too long.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

@@ -31,7 +31,8 @@ struct Monitor {
 }
 
 type MonitorState = State<Arc<Monitor>>;
-/// The access to the node's reports. A request carries this extension only if its user has the right `monitor`.
+/// Gives a handler access to the node's reports. The extension is present only if the request's user has the `monitor`
+/// right.
 type MonitorAccess = Extension<Report>;
 type Options = Query<BTreeMap<String, String>>;
 
@@ -89,7 +90,7 @@ impl Monitor {
         )
     }
 
-    /// Returns the JSON fields that describe the age of something that began at `start_us`.
+    /// Returns the JSON fields that report the uptime since `start_us`.
     fn uptime_fields(&self, start_us: i64) -> Value {
         let seconds = (self.port.node.session.now_us() - start_us).max(0) / 1_000_000;
         let parts = [

@@ -17,7 +17,7 @@ pub(super) enum Op<'a> {
     Pong,
     Sub {
         subject: &'a str,
-        /// The queue group. Empty without one.
+        /// The name of the queue group. Empty if the subscription is not in a queue group.
         queue: &'a str,
         sid: &'a str,
     },
@@ -29,10 +29,10 @@ pub(super) enum Op<'a> {
     Pub(Message<'a>),
     /// Between nodes only: the receiver delivers the next message to one member of this queue group.
     Queue(&'a str),
-    /// Between nodes only: deliver the next message to the subscribers of this subject, instead of those of the
-    /// message's own subject.
+    /// Between nodes only: the receiver delivers the next message to the subscribers of this subject, and ignores the
+    /// message's own subject for routing.
     To(&'a str),
-    /// Between nodes only: the number of members that the sending node's subscription to a queue group represents.
+    /// Between nodes only: how many of the sending node's clients are in the queue group of the subscription `sid`.
     Weight {
         sid: &'a str,
         members: usize,
@@ -64,7 +64,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits for other nodes. A forwarded line may be longer than the client's line.
+    /// The limits for operations from other nodes. They are higher, because a forwarded control line can be longer than
+    /// the line that the client sent.
     pub(super) const FOR_NODES: Self = Self {
         line_bytes: 8 * MAX_LINE_BYTES,
         body_bytes: MAX_NODE_BODY_BYTES,

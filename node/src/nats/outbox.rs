@@ -1,4 +1,5 @@
-//! The bytes that wait to be sent on one connection. Adding bytes never waits, so the caller must watch the backlog.
+//! The send queue of one connection. Adding bytes never blocks, so the caller must check the backlog to keep the queue
+//! from growing without limit.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -64,7 +65,7 @@ struct Queue {
     chunks: VecDeque<(Bytes, u64)>,
     /// The total size of `chunks`.
     bytes: usize,
-    /// The time since which the first chunk has been waiting without progress. `None` if there are no chunks.
+    /// When the chunks began to wait, or when sending last made progress. `None` if there are no chunks.
     since: Option<Instant>,
     /// The newest bytes, which are still being collected into the next chunk.
     open: Vec<u8>,
@@ -121,8 +122,8 @@ impl Outbox {
         self.change(|queue| queue.open.extend_from_slice(text.as_bytes()));
     }
 
-    /// Adds a message, see [`write_line`]. If `shared` is given, it is a buffer that ends with the message's body, and
-    /// the outbox references it instead of copying the body.
+    /// Queues a message. [`write_line`] explains `sid`. If `shared` is set, it must be a buffer that ends with the
+    /// message's body. The outbox then references that buffer instead of copying the body.
     pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
         self.change(|queue| {
             queue
@@ -170,7 +171,7 @@ impl Outbox {
         Some(taken)
     }
 
-    /// Waits for bytes and takes the oldest.
+    /// Waits until the outbox is not empty, then removes and returns the oldest bytes.
     pub(super) async fn next(&self) -> Bytes {
         loop {
             if let Some(chunk) = self.take() {

@@ -1,8 +1,8 @@
-//! Keeps the subscriptions of this node's clients and of the other nodes, and puts each message into the right outboxes.
-//! Does no I/O.
+//! Keeps the subscriptions of this node's clients and of the other nodes, and puts each message into the right
+//! outboxes. Does no I/O.
 //!
-//! Another node subscribes like a client, once for each subject and queue group that its clients want. It gets each
-//! message at most once, and passes it only to its own clients.
+//! Another node subscribes like a client, with one subscription for each pair of subject and queue group that its
+//! clients use. That node receives each message at most once, and delivers the message only to its own clients.
 
 mod consumers;
 mod delivery;
@@ -35,8 +35,8 @@ const MAX_SUBSCRIPTION_BYTES: usize = 16 << 20;
 /// consumer.
 pub(super) const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 
-/// After this much work, measured in bytes, a connection yields so that the subscribers' writers and the node's
-/// heartbeats can run. Each copy of a message counts as its size plus [`COPY_WORK_BYTES`].
+/// A connection's task yields after this much routing work, so that the subscribers' writers and the node's heartbeats
+/// can run. Work is measured in bytes: each copy of a message counts as its size plus [`COPY_WORK_BYTES`].
 const TURN_WORK_BYTES: usize = 2 << 20;
 const COPY_WORK_BYTES: usize = 256;
 
@@ -49,7 +49,7 @@ pub(super) type ConnectionId = u64;
 /// Identifies a subscription: its connection, and the id that the subscriber chose.
 type Key = (ConnectionId, Arc<str>);
 
-/// A watched subject, and a number for its watcher.
+/// Identifies a watch: the watched subject, and a unique id for the watcher.
 pub(super) type Watch = (String, u64);
 
 /// The options of a client's `CONNECT`.
@@ -119,7 +119,7 @@ struct Subscribers {
     clients: BTreeSet<Key>,
     /// The subscriptions of other nodes, each with the number of clients on that node that it represents.
     nodes: BTreeMap<Key, usize>,
-    /// The subscription id under which this node has announced the subscriptions in `clients` to the other nodes.
+    /// The `sid` that this node used to announce `clients` to the other nodes, as one subscription.
     announced: u64,
 }
 
@@ -133,21 +133,21 @@ pub(super) struct Router {
     links: Links,
     /// The watchers to notify when a client unsubscribes from a subject.
     watches: BTreeMap<Watch, Arc<Notify>>,
-    /// The other nodes that take precedence over this node in delivering for a push consumer. If one of them also has a
-    /// subscriber, that node delivers.
+    /// The nodes that take precedence over this node for push consumers. If one of these nodes also has a subscriber
+    /// for a consumer, this node leaves the delivery to that node.
     pub seniors: BTreeSet<RaftId>,
     pub is_leader: bool,
     /// The subjects that streams store.
     pub stored: PatternMap<()>,
-    /// The queue of messages that this node itself sends to the subjects in `stored`. Each message is preceded by an
-    /// [`super::op::Op::To`].
+    /// The queue of messages that this node itself publishes to the subjects in `stored`. Before each message, the
+    /// queue holds an [`super::op::Op::To`] that names the target subject.
     pub sink: Arc<Outbox>,
-    /// `(total traffic, number)` of the clients that have disconnected.
+    /// The total traffic of the clients that have disconnected, and the number of those clients.
     past: (Traffic, u64),
     /// The number and the total size of the clients' subscriptions.
     subscribed: (usize, usize),
     last_id: u64,
-    /// The work since a connection last yielded, see [`TURN_WORK_BYTES`].
+    /// The routing work done since a connection's task last yielded. See [`TURN_WORK_BYTES`].
     work_bytes: usize,
     memory: OutboxMemory,
     counters: Arc<Counters>,
@@ -182,8 +182,8 @@ impl Router {
         )
     }
 
-    /// Adds a connection on which another node sends. Removes that node's earlier connection, whose messages would arrive
-    /// out of order.
+    /// Adds an incoming connection from `node`. Removes any earlier connection from `node`, because messages from two
+    /// connections could arrive out of order.
     pub(super) fn add_node(&mut self, node: RaftId) -> ConnectionId {
         let is_earlier =
             |(_, known): &(_, &Connection)| matches!(known.party, RemoteEnd::Node(other) if other == node);
@@ -260,7 +260,8 @@ impl Router {
         self.add_subscription(id, allowed.into(), queue, sid)
     }
 
-    /// Adds a subscription of another node, which has checked the rights of its clients.
+    /// Adds a subscription from another node. No rights are checked here, because that node has already checked its
+    /// clients' rights.
     pub(super) fn subscribe_node(&mut self, id: ConnectionId, pattern: Pattern, queue: &str, sid: &str) {
         if let Some(RemoteEnd::Node(_)) = self.connections.get(&id).map(|known| &known.party) {
             // Ignore the result. Adding cannot fail here, because the limit on subscriptions applies only to clients.

@@ -165,8 +165,9 @@ fn handshake_response(
 
 /// Returns whether a WebSocket request with this `origin` is accepted.
 ///
-/// Some programs send this port's own address as their origin. That origin is accepted only if its host name is known
-/// to be this node's, because a web page could get it by pointing its own host name at this node (DNS rebinding).
+/// Some programs send this port's own address as their origin. Such an origin is accepted only if its host is
+/// `localhost`, an IP address or one of `host_names`. Otherwise a web page could pass the check by pointing its own
+/// host name at this node (DNS rebinding).
 fn is_origin_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
     let name = host
         .rsplit_once(':')

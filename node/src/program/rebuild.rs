@@ -1,8 +1,8 @@
-//! `--rebuild`: checks that the cluster can do without the data that the node discards.
+//! `--rebuild`: checks that the cluster does not need the data that the node is about to discard.
 //!
-//! The node joins again as a new member, and a majority of the current voters must admit it. The node's old identity is
-//! one of these voters, and can no longer vote. So if two of three nodes were rebuilt at the same time, neither could
-//! join.
+//! A rebuilt node joins as a new member, and a majority of the current voters must admit it. Its old identity still
+//! counts as a voter, but can no longer vote. So if two of three nodes were rebuilt at the same time, no majority would
+//! be left to admit either of them.
 
 use std::{
     collections::BTreeSet,
@@ -25,10 +25,11 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The pause between two status requests to the other nodes.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Fails if the cluster needs the data folder of the node `own`, which is in `data_root`. Waits a moment for nodes that
-/// start at the same time.
+/// Fails if the cluster still needs the data folder of the node `own` in `data_root`. Waits up to `MAX_WAIT` for other
+/// nodes that are still starting.
 ///
-/// Does nothing if the identity is missing or damaged: then the data is of no use to the cluster.
+/// Succeeds without a check if the identity file is missing or damaged, because the cluster cannot use the data without
+/// it.
 pub(crate) fn check(data_root: &Path, own: &NodeSpec, config: &ClusterConfig) -> anyhow::Result<()> {
     let path = data_root.join(&own.id).join(IDENTITY_FILE);
     let Ok(Some(identity)) = Identity::load(&path, &own.id, &OsFiles) else {
@@ -112,7 +113,8 @@ mod tests {
 
     use super::*;
 
-    /// Rebuilds the node with the Raft id 1 while others run. `voters` and `running` are Raft ids.
+    /// Runs the rebuild check for the node with Raft id 1. `voters` and `running` list the Raft ids of the voters and
+    /// of the running nodes.
     fn rebuild(voters: &[u64], running: &[u64]) -> Result<(), String> {
         let member = |id: &u64| MemberStatus {
             id: format!("n{id}"),
@@ -131,7 +133,8 @@ mod tests {
         check_majority_without_node("n1", RaftId(1), &running).map_err(|error| error.to_string())
     }
 
-    /// When all nodes start at once, two of three must not both discard their data.
+    /// If three nodes start at once and two of them have `--rebuild`, the check must stop those two from both
+    /// discarding their data.
     #[test]
     fn a_node_that_is_still_starting_allows_no_rebuild() {
         let starting = NodeStatus {

@@ -17,7 +17,8 @@ const NOTICE_TIME: Duration = Duration::from_millis(50);
 const EXIT_TIME: Duration = Duration::from_secs(3);
 const DRAIN_SIGNAL: &str = "SIGUSR2";
 
-/// Once this value exists, incoming signals are held until [`Self::next`] returns them.
+/// The node's signal handlers. From the moment this value is created, incoming signals are queued until [`Self::next`]
+/// returns them.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -55,9 +56,9 @@ impl Signals {
                 _ = self.drain.recv() => return DRAIN_SIGNAL,
                 () = self.hangup.recv() => {}
             }
-            // Ignore one SIGHUP if the gateway that started this node has ended, because the node must outlive the
-            // gateway. If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's
-            // orphaned process group.
+            // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
+            // process group. The node must outlive the gateway, so ignore the first SIGHUP after the gateway has
+            // exited.
             if self.gateway.take_if(|gateway| *gateway != parent_id()).is_none() {
                 return "SIGHUP";
             }
@@ -85,8 +86,9 @@ impl Signals {
     }
 }
 
-/// Ends the process with `code` unless it ends by itself in time. A normal exit can hang: dropping the runtime, the log
-/// or the Lamport clock waits for their threads, and a thread never returns from a disk that hangs.
+/// Exits the process with `code` after `EXIT_TIME`, unless it has exited by then. A normal exit can hang: dropping the
+/// runtime, the log or the Lamport clock waits for their threads, and a thread that is blocked on a hung disk never
+/// finishes.
 pub(super) fn exit_soon(code: u8) {
     let exit = move || {
         #[allow(clippy::disallowed_methods, reason = "the runtime may be gone")]

@@ -1,8 +1,8 @@
 //! The threads that run a node's tasks.
 //!
-//! Tasks run in the order in which they were woken. Tokio's default is to run the last woken task first. With that
-//! default, the first connection with a message would start a commit before the other connections were read. That would
-//! waste time, because most of a commit's cost is fixed.
+//! Tasks run in the order they were woken, whereas Tokio by default runs the last woken task first. With Tokio's
+//! default, the first connection with a message would start a commit before the other connections were read. More and
+//! smaller commits waste time, because most of a commit's cost is fixed.
 
 use std::{
     io,
@@ -16,9 +16,9 @@ use tokio::{
     sync::oneshot,
 };
 
-/// An idle thread of the blocking pool ends after this time. The pool uses its threads in turn. So with Tokio's default of
-/// ten seconds, a few calls a second would keep all threads of the largest burst alive, and each thread holds megabytes of
-/// allocator memory.
+/// An idle thread of the blocking pool exits after this time. The pool hands work to its threads round-robin. So with
+/// Tokio's default of ten seconds, a few calls a second would keep alive every thread that a past burst had started.
+/// Each thread holds megabytes of allocator memory.
 const IDLE_THREAD_LIFE: Duration = Duration::from_millis(100);
 
 /// Dropping this value drops all tasks, and waits for blocking work.

@@ -1,7 +1,7 @@
 //! Authenticates the connections of one port.
 //!
-//! A port accepts both TLS and plain text, and tells them apart by the first byte. So programs on the node's own
-//! machine work without TLS, and other plain clients get an error that they can read.
+//! A port accepts both TLS and plain text, and distinguishes them by the first byte. So programs on the node's own
+//! machine can connect without TLS, and other plain-text clients receive a readable error.
 
 use std::{
     io::{self, Cursor},
@@ -34,8 +34,8 @@ use crate::{
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
 
-/// Maximum number of unauthenticated connections of a port; see [`PendingLogins`]. They also get at most half of the port's
-/// connections.
+/// Maximum number of unauthenticated connections on a port; see [`PendingLogins`]. The actual limit is lower if this
+/// would be more than half of the port's connection limit.
 const MAX_PENDING: usize = 1_024;
 const AUTH: &[u8] = b"AUTH ";
 /// Maximum length of an `AUTH` line, in bytes. A longer line fails the login.
@@ -43,8 +43,8 @@ const MAX_AUTH_BYTES: usize = 512;
 /// After a refusal, the node discards at most this many further bytes from the client, and then closes the connection.
 const MAX_DISCARDED_BYTES: u64 = 4 << 20;
 
-/// The reason why a caller gets no session. The start of these texts must not change: the client libraries use it to
-/// decide whether to send a password without TLS.
+/// Why a caller is refused a session. Do not change how these error messages begin: the client libraries match the
+/// prefix to decide whether to send a password without TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthorized {
     #[error("unauthorized: this node requires TLS; connect with the cluster's ca.pem (wiber: --tls-ca)")]
@@ -75,7 +75,7 @@ pub(crate) struct Caller {
     chain: Option<Arc<Chain>>,
     /// How the caller obtained its most recent rights.
     admitted_by: Arc<Mutex<Option<AdmittedBy>>>,
-    /// Cancelled when the caller has got rights for the first time.
+    /// Cancelled when the caller is first granted rights.
     authenticated: CancellationToken,
 }
 
@@ -166,7 +166,7 @@ impl Caller {
         }
     }
 
-    /// Waits until the rules would no longer give the caller the rights that it has. Its connection must end then.
+    /// Waits until a change of the rules revokes the caller's current rights. The connection must then be closed.
     async fn await_revoked(&self) {
         self.gate.access.await_rules(|| self.is_revoked()).await;
         self.gate.log_refusal(
@@ -271,8 +271,8 @@ impl Gate {
         }
     }
 
-    /// Admits a client that sends lines, and runs `serve` until the client loses its rights. The first line may be `AUTH`,
-    /// and must come within `patience`.
+    /// Admits a client of a line-based protocol, and runs `serve` until the client loses its rights. The client's first
+    /// line must arrive within `patience`. That line can be an `AUTH` command.
     pub(crate) async fn admit_lines<F: Future<Output = ()>>(
         self: &Arc<Self>,
         socket: TcpStream,
@@ -319,8 +319,8 @@ impl Gate {
                     address,
                     "the node-to-node port requires a node's certificate; all nodes need `tls:`",
                 );
-                // Keep reading instead of closing at once. A node without TLS takes an immediate close as a sign of
-                // Wiber's first release, and would wrongly report this node as connected.
+                // Keep reading instead of closing at once. A node without TLS assumes that a peer that closes at once
+                // runs Wiber's first release. It would then wrongly report this node as connected.
                 discard(stream).await;
                 return None;
             }

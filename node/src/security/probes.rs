@@ -32,8 +32,8 @@ impl SignedProbes {
         }
     }
 
-    /// Returns the datagrams to send for a probe. While TLS is optional, both the signed and the unsigned form are
-    /// sent, because the receiver may accept only one of them.
+    /// Returns the datagrams to send for a probe. While TLS is optional, returns both the signed and the unsigned form,
+    /// because it is unknown which form the receiver accepts.
     fn datagrams(&self, probe: Bytes) -> impl Iterator<Item = Bytes> {
         let security = self.access.security();
         let keys = security.iter().flat_map(|security| security.time_keys());

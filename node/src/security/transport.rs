@@ -11,8 +11,9 @@ use wiber_protocol::{config::RPC_PORT_OFFSET, membership::Member};
 
 use super::Access;
 
-/// The byte that a node sends when it has accepted the other node's certificate. In TLS 1.3, the client's handshake ends
-/// before the server has checked the client.
+/// The byte that a node sends after it has accepted the connecting node's certificate. The connecting node needs this
+/// confirmation, because in TLS 1.3 the client's handshake completes before the server has checked the client's
+/// certificate.
 pub(super) const ACCEPTED: u8 = 1;
 /// A failure is forgotten if it does not recur within this time, for example because the node was removed.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
@@ -20,7 +21,7 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 /// Frames over TLS.
 pub(crate) struct TlsTransport {
     access: Access,
-    /// The last refusal of a certificate and its time, by the other node's name.
+    /// For each other node, by name: the last certificate refusal, and when it happened.
     failures: Mutex<BTreeMap<String, (String, Instant)>>,
 }
 

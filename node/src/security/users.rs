@@ -19,8 +19,9 @@ use wiber_protocol::config::UserEntry;
 
 /// If any password has a slow hash, a refusal takes at least this long.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-/// Maximum number of tokens with a slow hash. A token does not name its user, so a first login may have to compute one
-/// slow hash for each such token. That must fit into the two seconds that clients wait.
+/// Maximum number of tokens with a slow hash. A token does not name its user, so in the worst case a first login
+/// computes one slow hash for each of these tokens. All these hashes must finish within the clients' timeout of two
+/// seconds.
 const MAX_SLOW_TOKENS: usize = 3;
 
 /// What a client has sent to log in.
@@ -40,7 +41,7 @@ pub(super) struct Users {
 pub(super) struct Account {
     user: Arc<User>,
     entry: UserEntry,
-    /// Caches a fast hash of the correct password. The next field does the same for the last wrong password. The hashes
+    /// Caches a fast hash of the correct password. `wrong` caches a fast hash of the last wrong password. The hashes
     /// are compared in constant time.
     right: OnceLock<blake3::Hash>,
     wrong: Mutex<Option<blake3::Hash>>,
@@ -57,7 +58,7 @@ impl Account {
         !self.entry.password_hash.starts_with("sha256:")
     }
 
-    /// Returns whether the password is right, if that is known without a slow hash.
+    /// Returns whether the password is correct, or `None` if finding out requires a slow hash.
     fn cached_password_check(&self, credentials: &Credentials) -> Option<bool> {
         if !self.is_slow() {
             return Some(credentials.has_hash(&self.entry.password_hash));

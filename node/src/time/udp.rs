@@ -1,10 +1,10 @@
 //! Time probes over UDP.
 //!
-//! On a busy machine, a received datagram may wait before the process reads it. This waiting time is the datagram's
-//! *age*. The node computes it from the arrival time that the kernel reports.
+//! On a busy machine, a received datagram can wait in the kernel before the process reads it. This waiting time is the
+//! datagram's *age*. The node computes the age from the arrival time that the kernel reports.
 //!
-//! An uncertain age counts as 0, which only makes the clock measurement less precise. An age that is too large would
-//! make the measurement wrong.
+//! When in doubt, the node uses an age of 0. Underestimating the age only makes the clock measurement less precise,
+//! whereas overestimating it makes the measurement wrong.
 
 use std::{
     future::poll_fn,
@@ -67,8 +67,8 @@ impl UdpProbes {
         })
     }
 
-    /// Returns the sockets to receive on, and periodically updates them to follow the host's addresses. `receive` is
-    /// called again for each round of probes, and so picks up new sockets.
+    /// Returns the sockets to receive on. At most once per `ADDRESS_CHECK_INTERVAL`, first opens sockets for any new
+    /// addresses of the host. `receive` is called again for each round of probes, so it picks up the new sockets.
     fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
         let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
         if followed.is_none_or(|at| at.elapsed() >= ADDRESS_CHECK_INTERVAL) {
@@ -94,8 +94,8 @@ impl UdpProbes {
         }
     }
 
-    /// If another node has only addresses of an IP family (IPv4 or IPv6) that no socket can reach, adds a socket of
-    /// that family on any free port.
+    /// Opens an extra socket on any free port if no existing socket can reach any of a peer's `addresses`. This happens
+    /// when the peer uses only the other IP family (IPv4 or IPv6).
     fn add_socket_for_family(&self, addresses: &[SocketAddr]) -> io::Result<()> {
         let sockets = &mut self.sockets.lock().0;
         let is_reached = |to: &SocketAddr| sockets.iter().any(|(own, _)| destination(*own, *to).is_some());
@@ -169,8 +169,8 @@ impl ProbeSocket for UdpProbes {
                             age_ns,
                         };
                     }
-                    // The error may only mean that an earlier datagram was sent to a closed port. So the node continues
-                    // to receive.
+                    // Keep receiving, because the error can be harmless: it can just report that an earlier datagram
+                    // was sent to a closed port.
                     Err(error) => tracing::trace!(target: "clock", "could not receive a datagram: {error}"),
                 }
             }
@@ -302,8 +302,8 @@ mod arrival {
             );
         }
 
-        /// Two datagrams are waiting while the wall clock is set ahead. The jump is noticed when the first one is read,
-        /// but it must not inflate the age of the second one either.
+        /// Two datagrams are waiting when the wall clock jumps forward. The tracker notices the jump when it reads the
+        /// first datagram. It must remember the jump, so that the second datagram's age is not inflated either.
         #[test]
         fn datagrams_that_waited_while_the_wall_clock_was_set_have_no_age() {
             let mut arrivals = ArrivalTracker::default();

@@ -1,18 +1,18 @@
 //! Tracks the age and size of old records, so that the cluster's `retention` can delete them.
 //!
-//! Retention deletes in *steps*. A step consists of the records that were first written to one index segment. If
-//! cleaning copies these records, the step remains after the segment is deleted.
+//! Retention deletes in *steps*. A step consists of the records that were first written to one index segment. A step
+//! can outlive its segment: cleaning can copy the records elsewhere and delete the segment.
 
 use std::collections::VecDeque;
 
-/// The size and age of one retention step. Only topics without settings of their own count, because the other topics
-/// follow their own limits.
+/// The size and age of one retention step. Topics with their own settings are not counted, because they follow their
+/// own limits instead of the cluster's `retention`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionStep {
     /// The segment's last log entry.
     pub last_index: u64,
-    /// The bytes in the segment that are subject to the cluster's `retention`: those of topics without settings of
-    /// their own.
+    /// The segment's bytes in topics that have no settings of their own. Only these bytes are subject to the cluster's
+    /// `retention`.
     pub bytes: u64,
     /// The replicated clock and the Lamport time at the end of the segment.
     pub clock_ms: u64,

@@ -129,8 +129,8 @@ impl State {
                 let outcome = match &decided {
                     Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
-                    // The first record of a finish (an acknowledgement plus messages) is the acknowledgement, so apply
-                    // it like a single record.
+                    // A finish is an acknowledgement followed by messages. Apply its first record, the acknowledgement,
+                    // as if it had been sent alone.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
@@ -162,8 +162,9 @@ impl State {
         }
     }
 
-    /// Returns whether the record's sender is revoked. `last` caches the result for the previous record's sender. The
-    /// cache cannot become stale: a revocation record has no sender, so it replaces the cached value.
+    /// Returns whether the record's sender is revoked. `last` caches the previous record's sender and result. A
+    /// revocation within the batch cannot leave the cache stale: the revocation record itself has no sender, so
+    /// checking it overwrites `last`.
     fn is_revoked(&self, record: &Record, last: &mut (Option<Sender>, bool)) -> bool {
         if record.sender != last.0 {
             let is_revoked = record
@@ -174,8 +175,9 @@ impl State {
         last.1
     }
 
-    /// Returns the topics in which `batch` may replace older records. A topic qualifies if it has `keep_per_key`, and
-    /// `batch` writes a keyed record to it. The consumers must know, because replacing a job's record cancels the job.
+    /// Returns the topics where `batch` can replace older records: those that have `keep_per_key` and receive a keyed
+    /// record from `batch`. The consumers must be updated for these topics, because replacing a job's record cancels
+    /// the job.
     fn topics_with_replacements<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
         let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
         let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];

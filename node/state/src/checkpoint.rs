@@ -48,7 +48,7 @@ pub struct Checkpoint {
     pub policy: Policy,
     /// The cluster's limit on the number of ended jobs that it keeps. `None` before log format 5.
     pub max_ended_jobs: Option<u64>,
-    /// The index of the first log entry that cleaning (copying live records out of old entries) has not processed yet.
+    /// The index of the first log entry that is not cleaned yet. Cleaning copies the live records out of old entries.
     pub uncleaned: u64,
     pub copied_bytes: u64,
     /// The consumer groups of log formats 1 and 2. Empty from format 3 on.

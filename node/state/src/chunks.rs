@@ -1,8 +1,8 @@
 //! Finds records after cleaning has copied them to another place in the log.
 //!
-//! A record's *address* is the index of the log entry that first stored it, and never changes. A *chunk* is a log entry
-//! that covers a range of addresses, and holds copies of all live records in that range. The ranges do not overlap, so
-//! reading the chunks by address returns the records in their original order, wherever the chunks are in the log.
+//! A record's *address* is the index of the log entry that first stored it. The address never changes. A *chunk* is a
+//! log entry with copies of all live records in one range of addresses. These ranges do not overlap. So reading the
+//! chunks in address order returns the records in their original order, wherever the chunks are in the log.
 
 use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
@@ -39,9 +39,9 @@ impl Chunks {
             .filter(|chunk| chunk.first_index <= log_index)
     }
 
-    /// Registers the chunk that the log entry `entry` stores. The chunk must either begin at the address `uncleaned`,
-    /// or replace whole older chunks. If it does neither, it was planned from an outdated state, and this returns
-    /// false.
+    /// Registers the chunk that is stored in the log entry `entry`. The chunk must either begin at the address
+    /// `uncleaned`, or replace whole older chunks. Returns false for any other chunk, because that chunk was planned
+    /// from an outdated state.
     pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
         let Chunk {
             first_index,

@@ -1,6 +1,6 @@
 //! Classifies a record as a message or as one of the changes that the state can apply.
 //!
-//! Messages and changes share one stored form, the [`Record`], whose optional fields tell them apart.
+//! Messages and changes are both stored as a [`Record`]. The kind is determined by which optional fields are set.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
@@ -23,8 +23,8 @@ pub enum Command<'a> {
     /// A delayed message that has become due. It is exempt from all limits, because its publisher was already told that
     /// the message is stored.
     Release,
-    /// A dead letter: the copy of a message on which `group` has given up. `topic` and `offset` locate the original.
-    /// Refusing this record would block the group.
+    /// A dead letter: the copy of a message that `group` has stopped retrying. `topic` and `offset` locate the
+    /// original. Refusing this record would block the group.
     DeadLetter {
         topic: &'a str,
         group: &'a str,
@@ -44,8 +44,8 @@ pub enum Command<'a> {
     },
     /// Retries or cancels the jobs with these serials.
     Steer(Steering, &'a [u64]),
-    /// A handler's request about a step of its job. The record gets an offset only if it carries a value to store. The
-    /// same holds for `Signal`.
+    /// A handler's request about a step of its job. `Step` and `Signal` records are assigned an offset only if they
+    /// carry a value to store.
     Step(&'a StepOp),
     Signal(&'a SignalOp),
     /// A record that restores part of a topic from a backup. Some of these records get an offset.

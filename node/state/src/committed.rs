@@ -77,8 +77,8 @@ pub fn decode_topic_records(
         .collect()
 }
 
-/// Returns the accepted records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns
-/// the record's offset, or `None` to leave the record out.
+/// Returns the accepted records of a log entry. For each record, in order, calls the callback `offset` with the
+/// record's topic. The callback returns the record's offset, or `None` to skip the record.
 pub fn decode_accepted_records(
     entry: &Entry,
     note: &EntryNote,

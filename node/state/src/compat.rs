@@ -1,8 +1,8 @@
 //! Supports the older log formats. An entry of an older format is always applied by the rules of that format.
 //!
-//! In the files of the first release, each checkpoint lists the end of every topic, and each index segment lists its
-//! topics. These are converted to deltas. A cluster in log format 1 still writes such snapshots, because nodes of the
-//! first release may receive them.
+//! In the files of Wiber's first release, each checkpoint lists the end of every topic, and each index segment lists
+//! its topics. This module converts those lists to deltas. A cluster in log format 1 still writes its snapshots in the
+//! first release's encoding, because the receiving node could be running that release.
 
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::{

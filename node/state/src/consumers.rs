@@ -1,24 +1,24 @@
 //! The delivery engine: the replicated state of consumer groups and NATS consumers.
 //!
-//! The type [`Consumer`] represents both kinds. Applying the log chooses a consumer's jobs, counts their attempts and
-//! keeps their deadlines, so every node knows every delivery. A NATS consumer delivers when a node asks for messages. A
-//! group also has members, and gives them jobs at the end of each entry that concerns it. So a publish and an
-//! acknowledgement share their commit with the next delivery.
+//! The type [`Consumer`] represents both kinds. Jobs are chosen, attempts counted and deadlines tracked while the log
+//! is applied, so every node knows every delivery. A NATS consumer delivers when a node asks for messages. A group also
+//! has members, and assigns jobs to them at the end of each entry that affects the group. So the commit that stores a
+//! publish or an acknowledgement also makes the next delivery.
 //!
 //! Each layer uses only those below it:
 //!
 //! | layer | what it does |
 //! |---|---|
-//! | `all/` | keeps the list of consumers, and hands each record of the log to the right one |
-//! | `views/` | answers questions |
+//! | `all/` | keeps the list of consumers, and routes each record of the log to its consumer |
+//! | `views/` | answers read-only queries |
 //! | `rules/` | decides which job goes next, and which transition an answer, a deadline or a request causes |
-//! | `consumer/` | carries out a transition, and tells every part (`life.rs`) |
+//! | `consumer/` | carries out a transition, and updates every part (`life.rs`) |
 //! | `parts/` | the backlog, the pending jobs, their holders, the ledger and the observers |
 //! | `transition.rs`, `job.rs` | the life of one job, as a state machine |
 //! | `compat.rs` | what older log formats do differently |
 //!
-//! To follow a job, read `transition.rs` and `consumer/life.rs`, and then `rules/answers.rs` for an attempt with an answer, or
-//! `rules/unanswered.rs` for one that times out or loses its worker.
+//! To follow a job, read `transition.rs` and `consumer/life.rs`. Then read `rules/answers.rs` for an attempt that the
+//! worker answers, or `rules/unanswered.rs` for an attempt that times out or loses its worker.
 
 mod all;
 mod compat;

@@ -2,8 +2,8 @@
 //! effect of the client's earlier messages and acknowledgements. Later messages and acknowledgements wait for the
 //! request (`order.rs`).
 //!
-//! A *step* is one queued item: a batch of records, or an API request. The task outlives the connection: the steps in
-//! its queues are still submitted after the client has left.
+//! A *step* is one queued item: a batch of records, or an API request. The pipeline's task outlives the connection, so
+//! it still submits the queued steps after the client has disconnected.
 
 mod intake;
 mod order;
@@ -42,8 +42,8 @@ pub(super) enum QueuedRequest {
 enum StartedRequest {
     /// A submitted batch. Its `oneshot::Sender` is dropped to signal that the batch has its result.
     Batch(Submitted, oneshot::Sender<()>),
-    /// An API request. Its `oneshot::Sender` is dropped to signal that the request is answered. Later steps wait for
-    /// that signal.
+    /// An API request. Dropping its `oneshot::Sender` signals that the request is answered, which releases the later
+    /// steps that wait for this request.
     Call(ApiCall, Option<oneshot::Sender<()>>),
 }
 
@@ -66,8 +66,8 @@ async fn submit(
     mut steps: RequestQueue,
     started: mpsc::Sender<StartedRequest>,
 ) {
-    // If a batch has waited in vain for a leader, the steps queued behind it reuse its expired deadline. Otherwise each
-    // of them would wait for the full timeout again.
+    // If a batch times out waiting for a leader, the batches queued behind it reuse its expired deadline. Otherwise
+    // each batch would wait for the full `LEADER_TIMEOUT` again.
     let mut missed_deadline = None;
     let mut unanswered = UnansweredRequests::default();
     while let Some(step) = steps.next().await {
@@ -102,7 +102,8 @@ async fn submit(
 }
 
 async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Receiver<StartedRequest>) {
-    // The requests that wait together share one read index.
+    // Cache the `Streams` of the last request. Requests that were already queued when it was fetched reuse it, so they
+    // share one read index.
     let mut known: Option<Streams> = None;
     while let Some(step) = waiting.recv().await {
         yield_if_slice_used().await;

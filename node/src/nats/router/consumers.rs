@@ -32,12 +32,14 @@ impl Router {
         self.route(to, message, Sender::Consumer);
     }
 
-    /// Returns whether a stream stores the node's own messages to `subject`. Answers to inboxes are never stored.
+    /// Returns whether a message that this node itself publishes to `subject` is stored in a stream. Replies to
+    /// `_INBOX.` subjects are never stored.
     pub(in crate::nats) fn is_stored(&self, subject: &str) -> bool {
         !subject.starts_with("_INBOX.") && self.stored.matching(subject).next().is_some()
     }
 
-    /// Passes a message of the node itself to the stream of the subject `to`, if there is one.
+    /// Queues a message that this node itself publishes, so that the stream for the subject `to` stores it. Does
+    /// nothing if no stream stores that subject.
     pub(in crate::nats) fn store(&self, to: &str, message: &Message<'_>) {
         if !self.is_stored(to) {
             return;
@@ -52,7 +54,8 @@ impl Router {
     }
 
     /// Returns how many bytes wait to be sent to the receivers of `subject` on this node, or `None` if there is no
-    /// receiver. The smallest backlog counts, so that a slow observer with a wildcard pauses no consumer.
+    /// receiver. With several subscribers, uses the smallest backlog, so that a slow observer with a wildcard
+    /// subscription cannot pause a consumer.
     pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
         let all = self.subscribers.matching(subject).flatten();
         let parties = all
@@ -68,7 +71,8 @@ impl Router {
             .max(self.is_stored(subject).then(|| self.sink.backlog()))
     }
 
-    /// Notifies `watcher` whenever `subject` may have lost a subscriber.
+    /// Registers `watcher` to be notified when `subject` loses a subscriber. A notification can be spurious, so the
+    /// watcher must check for itself.
     pub(in crate::nats) fn watch(&mut self, subject: &str, watcher: Arc<Notify>) -> Watch {
         self.last_id += 1;
         let watch = (subject.to_owned(), self.last_id);
@@ -91,11 +95,11 @@ impl Router {
             || (queue.is_empty() && self.stored.literal(subject).is_some())
     }
 
-    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is the one that must deliver.
+    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is responsible for delivering.
     ///
     /// With a queue group, each node delivers to its own members of the group. Without a queue group, every subscriber
-    /// gets every message. Then, if all nodes know the consumer (`is_shared`), only one node delivers, which keeps the
-    /// messages in order.
+    /// must receive every message. In that case only one node delivers for a consumer that exists on all nodes
+    /// (`is_shared`), so that the messages stay in order.
     pub(in crate::nats) fn backlog_of_push(
         &self,
         subject: &str,

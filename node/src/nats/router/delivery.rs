@@ -18,7 +18,8 @@ use crate::nats::op::Message;
 #[derive(Default)]
 struct Receivers<'a> {
     clients: Vec<Key>,
-    /// Each node that gets the message, with the queue groups in which that node must choose a member.
+    /// The nodes that receive the message. Each is listed with the queue groups that it serves: it delivers the message
+    /// to one member of each.
     nodes: Vec<(RaftId, Vec<&'a str>)>,
     /// Whether at least one receiver is a real subscriber, rather than an observer that only gets copies.
     is_wanted: bool,
@@ -38,15 +39,15 @@ pub(super) enum Sender {
     Anybody,
     /// A client that does not want its own messages.
     Deaf(ConnectionId),
-    /// A push consumer. In a queue group, its message goes to a member on this node if there is one, because the
-    /// consumer knows the backlog only of local members.
+    /// A push consumer. In a queue group, a member on this node is preferred, because the consumer can see the backlog
+    /// of local members only.
     Consumer,
 }
 
 impl Router {
-    /// Delivers a client's message on this node, and sends it to the other nodes that want it. In each queue group, one
-    /// member in the whole cluster gets the message, and all members have the same chance. Returns whether anybody
-    /// wants the message.
+    /// Delivers a client's message to the subscribers on this node, and forwards it to the other nodes that have
+    /// subscribers. In each queue group, one member in the whole cluster receives the message, and every member is
+    /// equally likely. Returns whether the message has a receiver other than an observer.
     pub(in crate::nats) fn publish(
         &mut self,
         from: ConnectionId,
@@ -72,7 +73,8 @@ impl Router {
         )
     }
 
-    /// Sends a message of the node itself to its subscribers and its stream. An empty subject reaches nobody.
+    /// Sends a message that this node itself publishes to the subject's subscribers and stream. Does nothing if the
+    /// subject is empty.
     pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
         if is_subject(message.subject) {
             self.store(message.subject, message);
@@ -205,8 +207,8 @@ impl Router {
         );
     }
 
-    /// Finds the subscribers of `subject`. Passes those without a queue group to `plain`, and returns the others by
-    /// queue group. One group may appear under several patterns.
+    /// Finds the subscribers of `subject`. Calls `plain` for the subscribers that are not in a queue group. Returns the
+    /// remaining subscribers by queue group. A queue group can be subscribed through several patterns.
     pub(super) fn visit_plain<'a>(
         &'a self,
         subject: &str,
@@ -230,7 +232,8 @@ impl Router {
         }
     }
 
-    /// Answers a request with the status 503, if its sender has subscribed to the reply.
+    /// Answers a request with the status 503 (no responders), if the requesting client has subscribed to the request's
+    /// reply subject.
     pub(in crate::nats) fn send_no_responders(&mut self, from: ConnectionId, request: &Message<'_>) {
         let own = (self.subscribers.matching(request.reply))
             .flat_map(BTreeMap::values)

@@ -1,5 +1,5 @@
-//! The connections on which this node sends to the other nodes. This node also announces its clients' subscriptions on
-//! them.
+//! This node's outgoing connections to the other nodes. They carry messages, and announcements of this node's client
+//! subscriptions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,15 +8,15 @@ use wiber_protocol::{ids::RaftId, pattern::Pattern};
 use super::{ConnectionId, Router, Subscribers};
 use crate::nats::outbox::Outbox;
 
-/// Maximum number of bytes that may wait to be sent to another node. Above this size, messages for that node are
-/// dropped. Changes of subscriptions must not be dropped, so at twice this size the connection is closed, and the next
-/// connection resends all subscriptions.
+/// Maximum backlog for another node, in bytes. Above this size, messages for that node are dropped. Subscription
+/// changes must not be dropped, so the backlog can still grow. At twice this size the connection is closed, and the
+/// next connection resends all subscriptions.
 pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 
 pub(super) struct Link {
     pub outbox: Arc<Outbox>,
-    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`. The next field is the size of the largest
-    /// message body that the node accepts, which may be more than a client may send.
+    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`. `max_body_bytes` is the largest
+    /// message body that the other node accepts. It can exceed the limit for clients.
     pub is_extended: bool,
     pub max_body_bytes: usize,
 }
@@ -78,7 +78,8 @@ impl Links {
 }
 
 impl Router {
-    /// Returns the outbox for a new connection to `node`. It begins with all subscriptions of this node's clients.
+    /// Returns the outbox for a new connection to `node`. The outbox is prefilled with all subscriptions of this node's
+    /// clients.
     pub(in crate::nats) fn open_link_to(
         &mut self,
         node: RaftId,
@@ -118,7 +119,7 @@ impl Router {
         }
     }
 
-    /// Notes how many members the subscription `sid` of another node has.
+    /// Records how many queue-group members another node's subscription `sid` represents.
     pub(in crate::nats) fn set_weight(&mut self, id: ConnectionId, sid: &str, members: usize) {
         if let Some((sid, subscription)) = self
             .connections

@@ -1,4 +1,4 @@
-//! What the monitoring port shows of the clients.
+//! The client details and statistics that the monitoring port reports.
 
 use std::net::SocketAddr;
 

@@ -21,8 +21,8 @@ use crate::{
     ids::{content_hash, without_trace},
 };
 
-/// The running job that sends an atomic batch, either with its acknowledgement or with a step. New jobs in the batch
-/// may reuse this job's unique name.
+/// The running job that sends an atomic batch, together with its acknowledgement or with a step. New jobs in the batch
+/// are allowed to reuse this job's unique name.
 #[derive(Clone, Copy)]
 pub(super) struct SendingJob<'a> {
     pub queue: &'a str,
@@ -43,8 +43,8 @@ pub(super) struct NeededCapacity<'a> {
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
-    /// The number of delayed jobs that the batch will replace. The next field, `cancelled`, is an upper bound for the
-    /// number of non-delayed jobs that the batch will replace.
+    /// The number of delayed jobs that the batch will replace. `cancelled` is an upper bound for the number of
+    /// non-delayed jobs that the batch will replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
     pub(super) author: Option<SendingJob<'a>>,
@@ -66,8 +66,8 @@ impl NeededCapacity<'_> {
         }
     }
 
-    /// Returns how many records `topic` would have after the batch. This is known only for a topic that refuses records when
-    /// full.
+    /// Returns how many records `topic` would have after the batch. Only topics that refuse records when full are
+    /// counted, so the result is `None` for any other topic.
     pub(super) fn records_after_batch(&self, topic: &str) -> Option<u64> {
         self.sizes.get(topic).map(|(records, _)| *records)
     }
@@ -141,9 +141,9 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // Refuse to release a job that is on hold, which means that it waits for another job with its unique name.
-            // That can happen after the leader has found this job due: a retry of the other job may have taken the name
-            // back since then.
+            // Refuse to release a job that is on hold, that is, waiting for another job with the same unique name. This
+            // is a race: the leader found this job due, but before the release was applied, the other job was retried
+            // and reclaimed the name.
             let is_held = |due| due == DueTime::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))
@@ -175,7 +175,8 @@ impl State {
         }
     }
 
-    /// Returns the form of `record` that deduplication compares. From log format 4 on, that form has no trace headers.
+    /// Returns `record` as deduplication compares it: without its trace headers from log format 4 on, and unchanged
+    /// before.
     pub(super) fn dedup_form<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
         if self.format.at_least(4) {
             without_trace(record)
@@ -184,10 +185,10 @@ impl State {
         }
     }
 
-    /// Returns the outcome for a record whose id is already known, or `None` for a new id.
+    /// Returns the outcome for a record whose id is already in the dedup window, or `None` for a new id.
     ///
-    /// The first comparison includes the record's trace headers, as the dedup window did before log format 4. On a
-    /// conflict, a second comparison uses `dedup_form`, which strips those headers from format 4 on.
+    /// First compares the record with its trace headers, to match entries that were stored before log format 4. If that
+    /// gives a conflict, compares again using `dedup_form`, which strips the trace headers from format 4 on.
     pub(super) fn duplicate_outcome(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_duplicate_outcome(record, topic)? {
             PublishOutcome::Conflict => self.exact_duplicate_outcome(&self.dedup_form(record), topic),

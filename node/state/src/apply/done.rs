@@ -23,8 +23,8 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// The topic description by which a queue's dead-letter topic is recognized. In such a topic, a record counts as ended
-/// only after it was redriven or dropped.
+/// The description that marks a topic as a queue's dead-letter topic. A dead letter counts as ended only after it was
+/// redriven or dropped.
 const DEAD_LETTER_DESCRIPTION: &str = "keeps dead letters until they are redriven or dropped";
 /// Maximum number of records that one change of a topic deletes.
 const MAX_DELETIONS_PER_CHANGE: usize = 64;
@@ -68,8 +68,9 @@ impl State {
         self.consumers.declare(origin, key.clone(), &changes.group, env)
     }
 
-    /// Declares a queue on behalf of a program, and remembers the values that were applied. At the program's next
-    /// start, the declaration is compared with these values, so that repeating it does not undo an operator's changes.
+    /// Declares a queue on behalf of a program, and stores the applied values in the queue's register. When the program
+    /// restarts and declares the queue again, the new declaration is compared with the stored values. So an unchanged
+    /// declaration does not undo an operator's changes.
     pub(super) fn declare_queue_for_program(
         &mut self,
         origin: Origin,
@@ -170,8 +171,8 @@ impl State {
         }
     }
 
-    /// Makes the topic check again which of its records are done and can be deleted. This is needed after a consumer
-    /// was deleted or has changed which records it selects.
+    /// Makes the topic check again which of its records are done and can be deleted. Call it after a consumer was
+    /// deleted or changed its selection, because that consumer could have been the last one to need some records.
     fn recheck_done_records(&mut self, name: &Arc<str>) {
         if self.topics.get(name).is_some_and(Topic::deletes_done) {
             self.topics
@@ -216,8 +217,8 @@ impl State {
         }
     }
 
-    /// Notes an early deletion if the record at `offset` belongs to a job that ended less than `keep_done` ago. `wiber
-    /// queues` reports early deletions. Call this before deleting the record.
+    /// Records an early deletion if the record at `offset` belongs to a job that ended less than `keep_done` ago, so
+    /// that `wiber queues` can report it. Call this before deleting the record.
     fn record_if_deleted_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics
@@ -276,9 +277,9 @@ impl State {
         });
     }
 
-    /// Returns whether adding `incoming` records would bring the cluster to 90% of its limit of tracked records (those
-    /// with their own row in a topic's table). If so, done records are deleted early, to leave room for new records
-    /// with keys.
+    /// Returns whether `incoming` more records would bring the cluster to 90% of its limit of tracked records. A
+    /// tracked record has its own row in a topic's table. From 90% on, done records are deleted early, to leave room
+    /// for new keyed records.
     pub(crate) fn is_near_tracking_limit(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
@@ -329,10 +330,11 @@ impl State {
         }
     }
 
-    /// Scans a topic that has just been set to `retention: done`, and finds the records that ended before that change.
-    /// The scan continues at the offset `next`. For a dead-letter topic, `owner` is the consumer that produced the
-    /// letters, and a letter counts as ended if it was redriven or dropped. Returns false if the budget `work` runs
-    /// out.
+    /// Scans a topic that has just been set to `retention: done`, to find the records that ended before that change.
+    /// The scan resumes at the offset `next`. Returns false if the budget `work` runs out.
+    ///
+    /// For a dead-letter topic, `owner` is the consumer that produced the dead letters. A dead letter counts as ended
+    /// if it was redriven or dropped.
     pub(super) fn find_ended(
         &mut self,
         name: &Arc<str>,

@@ -1,8 +1,8 @@
 //! Applies a *finish*: an acknowledgement and the job's results as one atomic batch. The batch takes effect only if its
 //! receipt belongs to the job's latest delivery. So a job that runs twice does not publish its results twice.
 //!
-//! The dedup window remembers each message of a finish under the receipt. A resent finish therefore gets the original
-//! offsets.
+//! The dedup window stores the outcome of each message of a finish, keyed by the receipt. If the worker resends the
+//! finish, it receives the original offsets.
 
 use wiber_protocol::{
     jobs::RESULTS_PREFIX,
@@ -137,8 +137,9 @@ impl State {
         if !self.is_legacy_result(finish, message) {
             return self.accept_message(origin, message);
         }
-        // Report a dropped result as `Delayed`. Older libraries treat any refusal as a failure of the whole finish, and
-        // `Delayed` is the only successful outcome they know that needs no offset.
+        // If the result is dropped, report it as `Delayed`. Older libraries treat any refusal as a failure of the whole
+        // finish, so the outcome must be a success. `Delayed` is the only success without an offset that they
+        // understand.
         self.store_legacy_result(&finish.key.topic, finish.receipt.offset, message)
             .unwrap_or(PublishOutcome::Delayed)
     }

@@ -1,8 +1,8 @@
-//! Accounts for the *gap*, the time between a backup and its restore: times to live and delays are shortened by that
-//! time.
+//! Shortens times to live and delays by the *gap*, the time between a backup and its restore.
 //!
-//! Advancing the replicated clock would be simpler, but retention would then delete the very records that an old backup
-//! was restored for. The whole adjustment is one entry, which the restored node applies before it serves clients.
+//! Advancing the replicated clock by the gap would be simpler. But after restoring an old backup, retention would then
+//! delete the records that the operator wanted back. The whole adjustment is one log entry, which the restored node
+//! applies before it serves clients.
 
 use std::sync::Arc;
 

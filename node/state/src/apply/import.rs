@@ -1,7 +1,7 @@
 //! Applies the records that copy a stream from another server (`wiber_protocol::import`).
 //!
-//! The source server has already accepted the messages, so only the cluster's own limits can refuse them. The source
-//! also decides what is deleted: an imported message is kept even if no consumer wants it yet.
+//! The source server has already accepted the messages, so they are checked only against this cluster's own limits.
+//! Deletions are also left to the source server: an imported message is kept even if no consumer wants it yet.
 
 use wiber_protocol::{
     import::{ImportOp, Imported, MAX_SEQUENCE},

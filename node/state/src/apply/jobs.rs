@@ -74,8 +74,8 @@ impl State {
         self.jobs.add_register(Register {
             dead_topic: Key::queue(queue.clone()).dead_topic().into(),
             first_offset,
-            // Add the log index, so that a queue that is deleted and created again does not reuse the serials of its
-            // delayed jobs.
+            // Start the serials of delayed jobs at `first_offset` plus the log index. Then a queue that is deleted and
+            // created again does not reuse those serials.
             next_delayed: first_offset.saturating_add(self.next_index()),
             start: self.topics.log_start_offset(&queue),
             adopts_after: (self.delayed.count_in(&queue) > 0).then(|| "".into()),
@@ -151,8 +151,8 @@ impl State {
             JobEvent::Redriven => self.reopen_job(number, slot),
             JobEvent::Retried => self.retry_failed_parent(number, slot),
             JobEvent::Dropped => {
-                // Cancel the job only if it is still dead. The job may have run again since it died, if the group's
-                // position was reset to an earlier offset.
+                // Cancel the job only if it is still dead. Resetting the group's position to an earlier offset can make
+                // a dead job run again.
                 if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
                     && self.open_job(number, offset, self.clock_ms).is_none()
                 {
@@ -181,8 +181,9 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_attempt(AttemptOutcome::WorkerLost, date_ms);
-            // Trim the earlier attempts to `MAX_KEPT_ATTEMPTS` first, and then add the new attempt on top. The new attempt is
-            // withdrawn if the job is never sent, and the card must still have `MAX_KEPT_ATTEMPTS` attempts after that.
+            // Trim the earlier attempts to `MAX_KEPT_ATTEMPTS` before adding the new attempt, so the card can hold one
+            // extra. If the job is never sent, the new attempt is withdrawn, and the card must still have
+            // `MAX_KEPT_ATTEMPTS` attempts left.
             oldest = (card.runs.len() > Card::MAX_KEPT_ATTEMPTS).then(|| card.runs.remove(1));
             card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),
@@ -200,8 +201,9 @@ impl State {
     }
 
     /// Withdraws a new delivery in two cases: the job is about to be cancelled with its parent, or the job has steps
-    /// and its worker does not support steps. The group cannot check this itself, because only the card has these
-    /// facts. The worker never sees the delivery, because nodes send jobs only after the entry is fully applied.
+    /// and its worker does not support steps. The group cannot check either case, because parents and steps are stored
+    /// only on the card. The worker never sees the withdrawn delivery, because nodes send jobs only after the entry is
+    /// fully applied.
     fn withdraw_invalid_delivery(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
             self.consumers.withdraw_and_cancel(
@@ -254,7 +256,7 @@ impl State {
     }
 
     /// Records that a job is done, cancelled or lost, and frees its unique name. The caller must ensure that no worker
-    /// still holds the job.
+    /// is still running the job.
     fn end_job(&mut self, number: u64, slot: Slot, state: JobState) {
         let date_ms = self.now().date_ms;
         let outcome = if state == JobState::Done {
@@ -320,8 +322,8 @@ impl State {
         if let Some(link) = card.parent.filter(|link| link.is_kept) {
             self.record_child_end_time(link.join);
         }
-        // An ended child's card is kept for its parent, which needs only the child's result. Drop the child's steps
-        // once half of `MAX_OPEN_STEPS` is used, to leave capacity for the steps of open jobs.
+        // The card of an ended child is kept for its parent, but the parent needs only the result. So once half of
+        // `MAX_OPEN_STEPS` is in use, drop the child's steps to leave capacity for the steps of open jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);

@@ -1,5 +1,5 @@
-//! Deletes read markers together with their conversation. A marker's key contains the names of two people, so the
-//! marker must not outlive the conversation.
+//! Deletes read markers together with their conversation. A marker's key contains the names of the two participants, so
+//! a leftover marker would keep those names after the conversation was deleted.
 //!
 //! Markers exist only from log format 6 on, so these rules change nothing in an older format.
 

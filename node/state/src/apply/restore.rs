@@ -1,7 +1,7 @@
-//! Applies the records that bring topics back from a backup (`crate::restores`).
+//! Applies the records that restore topics from a backup (`crate::restores`).
 //!
-//! Records, cards, joins and pending jobs are restored first, while the topics have no groups. Then one entry adds the
-//! groups. If a record has expired in between, the groups handle that like any other deletion.
+//! Records, cards, joins and pending jobs are restored first, while the topics have no groups. Then a single entry adds
+//! the groups. A record can expire between these two stages; the groups then treat it like any other deleted record.
 
 mod contents;
 
@@ -223,8 +223,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing the topic `name` would lose data. An empty queue does not count as data, and neither
-    /// do the schedules that its workers have set. The workers declare both again after a deletion.
+    /// Returns whether replacing the topic `name` would lose data. An empty queue and the schedules set by its workers
+    /// do not count as data, because the workers declare both again after the topic is deleted.
     fn has_data_to_lose(&self, name: &Arc<str>, stamp: Option<TopicVersion>) -> bool {
         let has_cards = |number| {
             self.jobs

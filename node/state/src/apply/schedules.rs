@@ -1,7 +1,8 @@
 //! Applies the records that change a schedule or run it.
 //!
-//! When a run is due, one record both publishes the job and advances the schedule, because the record also carries the
-//! plan for the next run. The record names the schedule's revision, and is refused if the schedule has changed since.
+//! When a run is due, a single record publishes the job and advances the schedule: it carries both the job and the plan
+//! for the next run. The record also contains the schedule's revision, and is refused if the schedule has changed since
+//! that revision.
 
 use wiber_protocol::{
     jobs::QUEUE_GROUP,

@@ -92,8 +92,8 @@ impl State {
             }
             return Ok(());
         };
-        // A new stream may take over a non-empty topic only if the stream has the same limits as the topic. Otherwise a
-        // stream that got the topic's name by accident could delete the topic's records.
+        // A new stream can take over a non-empty topic only if both have the same limits. Otherwise a stream that was
+        // given the topic's name by accident could delete the topic's records through its own limits.
         let limits = |of: &TopicSettings| {
             let discard = of.max_bytes.or(of.max_records).map(|_| of.discard);
             (
@@ -192,8 +192,8 @@ impl State {
                     StreamRefusal::Outdated,
                 )?;
                 self.consumers.reset(&key, *offset, env);
-                // After a reset, check for messages that no consumer needs any more, unless the reset goes past the end
-                // of the stream. Such a reset is probably a mistake, and must not cause messages to be deleted.
+                // After a reset, look for messages that no consumer needs any more. Skip this if the reset goes past
+                // the end of the stream: that is probably a mistake, and must not cause messages to be deleted.
                 *offset <= self.topics.next_offset(&key.topic)
             }
             ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,

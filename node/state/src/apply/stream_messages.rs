@@ -1,5 +1,6 @@
-//! Applies the rules of a NATS stream to incoming messages, in addition to the rules of the stream's topic. A *rollup*
-//! is a message that deletes the earlier messages of its subject, or of the whole stream.
+//! Applies the rules of a NATS stream to incoming messages, in addition to the rules of the stream's topic.
+//!
+//! A *rollup* is a message that deletes all earlier messages of its subject, or of the whole stream.
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -23,8 +24,8 @@ pub const MAX_WILDCARD_KEYS: usize = 1_024;
 const SMALL_ROLLUP_BYTES: u64 = 384;
 
 impl State {
-    /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
-    /// so that a retry of a stored message counts as a duplicate.
+    /// Returns the reason to refuse a NATS message, or `None` to store it. Checks the id before conditions such as an
+    /// expected sequence. So a retry of a stored message is reported as a duplicate, not as a failed condition.
     pub(super) fn stream_refusal<'a>(
         &self,
         record: &'a Record,
@@ -36,8 +37,8 @@ impl State {
             return Some(PublishOutcome::NoSuchTopic);
         };
         let rules = &stream.definition;
-        // A NATS message with a known id is a duplicate, even if its content differs. Only Wiber's own clients get a
-        // conflict error for reusing an id with other content.
+        // A NATS message whose id is in the dedup window is a duplicate, even if its content differs. Only Wiber's own
+        // clients receive a conflict error when they reuse an id with different content.
         if record.client_id
             && let Some(offset) =
                 self.ids
@@ -116,8 +117,8 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // Exempt a message that the leader itself publishes from the limit on tracked records. The message does not
-            // add to the total, because it replaces either the message that defined a schedule, or an expired message.
+            // The leader's own messages are exempt from the limit on tracked records. They do not add to the total,
+            // because each replaces either the message that defined a schedule or an expired message.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {
@@ -137,8 +138,8 @@ impl State {
         }
     }
 
-    /// Refuses a record without a key for a NATS work queue, which could not delete that record after its
-    /// acknowledgement. Only Wiber's own clients send such records.
+    /// Refuses a keyless record in a NATS work queue, because the work queue could not delete that record after its
+    /// acknowledgement. Only Wiber's own clients send keyless records.
     pub(super) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         let is_refused = self.streams.deletes_consumed(&record.topic)
             && record.extras().key.is_none()

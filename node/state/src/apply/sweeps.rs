@@ -1,6 +1,6 @@
-//! Carries out the sweeps (`crate::sweeps`), which delete from topics, consumers and streams alike.
+//! Runs the sweeps (`crate::sweeps`): large deletions from topics, consumers and streams.
 //!
-//! A large deletion in one entry would delay all other writes. So each entry has a budget of `WorkBudget`, and a sweep that
+//! Doing a large deletion in one entry would delay all other writes. So each entry has a `WorkBudget`, and a sweep that
 //! exhausts the budget continues in later entries.
 
 use std::sync::Arc;
@@ -20,9 +20,8 @@ use crate::{
 const CONSUMER_UPDATE_DELAY_MS: u64 = 1_000;
 
 impl State {
-    /// Returns the progress of the deletion that the log entry `log_index` requested in `topic`. The result is `None`
-    /// while the deletion's sweeps still run. After that, it is the number of records that the sweeps deleted in
-    /// addition to those reported in the request's outcome.
+    /// Reports on the deletion in `topic` that the log entry `log_index` requested. Returns `None` while its sweeps are
+    /// still running. Afterwards, returns how many more records the sweeps deleted than the request's outcome reported.
     pub fn finished_sweep_count(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted_deletions(topic, log_index)
@@ -199,8 +198,8 @@ impl State {
         }
     }
 
-    /// Deletes the records that `purge` selects. From log format 3 on this is a sweep, and older formats delete all at
-    /// once.
+    /// Deletes the records that `purge` selects. From log format 3 on, the deletion is a sweep that can span several
+    /// entries. Older formats delete all records at once.
     pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> RemainingDeletions {
         self.start_task(name, SweepTask::Records(purge, has_consumers))
     }

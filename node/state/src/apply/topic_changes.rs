@@ -1,6 +1,7 @@
 //! Applies requests to create, configure, purge and delete topics.
 //!
-//! The dedup window remembers the id of each request, so a retry gets the first outcome and deletes nothing more.
+//! The dedup window stores the id of each request. So a retried request returns the original outcome, and deletes
+//! nothing more.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::{
     topic::{Keys, Purge},
 };
 
-/// The dedup window stores the ids of topic changes under this scope. Unlike message ids, they survive the topic's
-/// deletion, so a late retry cannot delete a new topic of the same name.
+/// The dedup window stores the ids of topic changes under this scope. Unlike message ids, these ids survive the topic's
+/// deletion. So a late retry of a delete request cannot delete a new topic with the same name.
 const TOPIC_CHANGE_DEDUP_SCOPE: u64 = u64::MAX;
 
 impl State {
@@ -191,8 +192,8 @@ impl State {
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
-    /// Builds the dedup window's key for the cancellation of the message `id`, as `(placeholder record, id scope)`. The
-    /// placeholder's id contains a space, so it cannot collide with a message id.
+    /// Returns the `(placeholder record, id scope)` that the dedup window uses to remember that the message `id` was
+    /// cancelled. The placeholder's id contains a space, so it cannot collide with a message id.
     fn cancellation_dedup_key(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),
@@ -219,8 +220,9 @@ impl State {
             return Err(PublishOutcome::TooManyTopics);
         }
         if let Some(deleted) = self.topics.get(name).filter(|_| from_one) {
-            // Refuse if the deleted topic has records in this entry. Readers derive offsets by counting an entry's
-            // records, so the offsets cannot restart within an entry.
+            // Refuse if the current entry has already written records to this topic. Deleting the topic restarts its
+            // offsets. That must not happen within an entry, because readers derive offsets by counting the entry's
+            // records.
             if deleted.last_log_index == log_index {
                 return Err(PublishOutcome::TopicBusy);
             }
@@ -242,7 +244,7 @@ impl State {
             .restart_groups(name, self.now().into_env(&self.topics));
     }
 
-    /// Fails unless the topic's records may be deleted now.
+    /// Fails if deleting the topic's records is not allowed now, for example because of `deny_delete`.
     pub(super) fn check_purge(&self, name: &str) -> Result<(), PublishOutcome> {
         let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
         if topic.effective_settings().deny_delete {

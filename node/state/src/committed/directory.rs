@@ -1,7 +1,7 @@
 //! Finds the records of every topic in a log entry that has many topics.
 //!
-//! Each of these topics may have a reader. If each reader searched the whole entry, the total time would grow with the
-//! square of the number of topics.
+//! Each topic can have its own reader. Without the directory, every reader would scan the whole entry, and the total
+//! time would grow with the square of the number of topics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +23,8 @@ pub struct TopicDirectory {
 }
 
 impl TopicDirectory {
-    /// An entry with fewer topics gets no directory: each reader scans the entry itself.
+    /// A directory is built only for an entry with at least this many topics. With fewer, each reader scans the entry
+    /// itself.
     pub const MIN_TOPICS: usize = 64;
 
     pub fn is_needed_for(entry: &Entry) -> bool {
@@ -78,7 +79,7 @@ impl TopicDirectory {
         Ok(records)
     }
 
-    /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
+    /// Copies the batch out of the larger buffer that contains it, so that the larger buffer can be freed. Returns the
     /// directory's size in memory, in bytes.
     pub fn detach_buffer(&mut self) -> usize {
         const NODE_BYTES: usize = 64;

@@ -1,7 +1,8 @@
 //! Reads single records from a large log entry without loading the whole entry each time.
 //!
-//! An entry has one checksum, so the first reader must load the whole entry. That reader can divide the entry into
-//! [`Pieces`], and compute a checksum for each. Later readers then load and verify only one piece.
+//! An entry has only one checksum, so the first reader must load the whole entry to verify it. That reader can divide
+//! the entry into [`Pieces`], and compute a checksum for each piece. Later readers then load and verify only the piece
+//! that they need.
 
 use std::ops::Range;
 
@@ -34,7 +35,8 @@ struct FoundRecords {
     pieces: Vec<Piece>,
 }
 
-/// Consecutive records of an entry. The first and the last one are accepted records of the topic.
+/// A run of consecutive records in an entry. The run begins and ends with an accepted record of the topic; other
+/// records can lie in between.
 #[derive(Clone, Default)]
 pub struct Piece {
     /// The piece's byte range within the entry's payload.
@@ -45,7 +47,7 @@ pub struct Piece {
     checksum: u32,
 }
 
-/// The list of an entry's pieces for one topic. With it, a reader can load a record without reading the whole entry.
+/// The list of an entry's pieces for one topic. It lets a reader load one record without reading the whole entry.
 pub struct Pieces {
     head: Head,
     log_id: LogId,
@@ -54,9 +56,9 @@ pub struct Pieces {
 }
 
 impl FoundRecords {
-    /// Returns a callback that collects the topic's records and pieces in `self`. Call the callback once for each
-    /// record of the batch, starting with the first record of the piece `first`. The callback's arguments are the
-    /// record's Lamport stamp and byte range. Pass `None` as the range for a record of another topic.
+    /// Returns a callback that collects the topic's records and pieces in `self`. Call it once for each record of the
+    /// batch, starting at the beginning of the piece `first`. Pass the record's Lamport stamp, and its byte range. For
+    /// a record of another topic, pass `None` instead of the range.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {
@@ -133,7 +135,7 @@ impl Outline {
         })
     }
 
-    /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
+    /// Copies the batch out of the larger buffer that contains it, so that the larger buffer can be freed. Returns the
     /// outline's size in memory, in bytes.
     pub fn detach_buffer(&mut self) -> usize {
         self.batch.detach()

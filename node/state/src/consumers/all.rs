@@ -51,7 +51,7 @@ pub const MAX_CONSUMERS: usize = 100_000;
 /// All consumers, sorted by topic.
 #[derive(Clone, Debug, Default)]
 pub struct Consumers {
-    /// The consumers by their keys. Sealed index segments share these values, so a change copies the consumer first.
+    /// The consumers by their keys. Sealed index segments share these `Arc`s, so a consumer is copied on write.
     all: Journaled<Key, Arc<Consumer>>,
     summary: ConsumerIndexes,
     /// The number of NATS consumers of each stream.
@@ -60,11 +60,11 @@ pub struct Consumers {
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ConsumersByFilter,
-    /// The consumers whose ledgers (counts of ended jobs) are *quiet*: nothing needs counting until a new record
-    /// matches the consumer's filter.
+    /// The consumers with a *quiet* ledger. A ledger counts ended jobs, and a quiet ledger needs no update until a new
+    /// record matches the consumer's filter.
     quiet: ConsumersByFilter,
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
-    /// These records may now be deleted.
+    /// These records are candidates for deletion.
     ended: Vec<(Key, UnneededRecords, Vec<u64>)>,
     /// Changes of jobs that are not yet written to the jobs' cards, as `(queue name, report)`.
     pub(crate) reports: Vec<(Arc<str>, CardReport)>,
@@ -81,7 +81,7 @@ pub struct Consumers {
 struct Erasing {
     with_keys: bool,
     next: Bound<Key>,
-    /// The offset at which the erasure resumes. It refers to the pending records of the consumer `next`.
+    /// The offset where the erasure resumes, within the pending records of the consumer `next`.
     offset: u64,
 }
 
@@ -185,9 +185,9 @@ impl Consumers {
         })
     }
 
-    /// Returns a time after `clock_ms` at which a retry is due. It need not be the earliest such time, because only
-    /// each consumer's first and last retry are indexed. A due retry needs no work from `apply`: the record merely
-    /// becomes deliverable.
+    /// Returns the due time of some retry after `clock_ms`. It is not always the earliest, because only each consumer's
+    /// first and last retry are indexed. When a retry becomes due, `apply` has nothing to do: the record just becomes
+    /// deliverable.
     pub fn upcoming_retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.
@@ -198,7 +198,7 @@ impl Consumers {
         self.summary.retries.iter().filter_map(first_later).min()
     }
 
-    /// Returns the time of the replicated clock at which the next unused consumer is deleted.
+    /// Returns when the next unused consumer expires and is deleted, by the replicated clock.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
     }
@@ -241,7 +241,7 @@ impl Consumers {
         std::mem::take(&mut self.woken)
     }
 
-    /// Adds a consumer. No consumer with the same key may exist.
+    /// Adds a consumer. The caller must ensure that no consumer with this key exists.
     pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
         self.summary.update(
             &key,
@@ -339,7 +339,8 @@ impl Consumers {
         result
     }
 
-    /// Like [`Self::edit`], for a change after which a group may have something to deliver.
+    /// Like [`Self::edit`], but also lets the group deliver jobs afterwards. Use it for a change that can make jobs
+    /// deliverable.
     fn edit_and_dispatch<T>(
         &mut self,
         key: &Key,

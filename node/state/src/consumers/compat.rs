@@ -1,8 +1,8 @@
-//! What consumers did differently in older log formats.
+//! How consumers behave differently in older log formats.
 //!
-//! An entry must always be applied by the rules of its own log format: a node applies it again after a restart, and
-//! nodes of older releases must get the same result. The rest of the engine is written for the newest format. Each
-//! difference is one method of [`FormatRules`].
+//! An entry must always be applied by the rules of its own log format, so that it always has the same result: when a
+//! node replays it after a restart, and on nodes of older releases. The rest of the engine is written for the newest
+//! format. Each difference is one method of [`FormatRules`].
 
 use super::job::PendingJob;
 use crate::{
@@ -54,8 +54,8 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether the workers' error texts have a limit on their total size. If so, a text that is truncated also keeps
-    /// its end instead of its start.
+    /// Whether the total size of the workers' error texts is limited. This flag also changes truncation: an overlong
+    /// text keeps its end instead of its start.
     pub(crate) fn limits_error_bytes(self) -> bool {
         self >= Self::Format4
     }
@@ -65,8 +65,9 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether dead letters are ignored once their source is deleted. A new consumer then ignores the dead letters of a
-    /// deleted consumer with the same name. A redrive ignores the dead letters of a deleted topic.
+    /// Whether dead letters are ignored after their consumer or topic was deleted. If so, a new consumer ignores the
+    /// dead letters of a deleted consumer with the same name, and a redrive ignores the dead letters of a deleted
+    /// topic.
     pub(crate) fn ignores_stale_dead_letters(self) -> bool {
         self >= Self::Format4
     }
@@ -81,9 +82,9 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether an isolated job (one that has crashed workers) gets its own timer when it loses its worker. The job then
-    /// stops counting as running at its deadline. Before log format 5, the job could count against `max_running` for
-    /// ever if another isolated job was due earlier.
+    /// Whether an isolated job (one that has crashed workers) gets its own timer when it loses its worker. The timer
+    /// makes the job stop counting as running at its deadline. Before log format 5 there is no timer, so the job can
+    /// count against `max_running` for ever if another isolated job is due earlier.
     pub(crate) fn times_out_isolated_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -99,15 +100,15 @@ impl FormatRules {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether a change to the settings of lane `a` applies at once to a leftover lane `a.b`. A lane is left over when
-    /// the setting `lanes` is lowered, so that lane names have fewer parts. Before log format 5, `a.b` got the new
-    /// settings only when a node restarted.
+    /// Whether a change to the settings of lane `a` applies at once to a leftover lane `a.b`. Such a lane remains when
+    /// the setting `lanes` is lowered, for example from 2 to 1. Before log format 5, `a.b` receives the new settings
+    /// only when a node restarts.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, some
-    /// consumers waited for the topic's next change instead: those that had limits but no `lanes` setting.
+    /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, a consumer
+    /// with limits but no `lanes` setting waits for the topic's next change instead.
     pub(crate) fn advances_past_deleted_jobs(self) -> bool {
         self >= Self::Format5
     }
@@ -138,8 +139,9 @@ impl FormatRules {
         self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
     }
 
-    /// Whether a redriven job keeps its receipt after its first attempt was excused (not counted) because of a full
-    /// disk. With 0 attempts, the job would otherwise look undelivered, and its worker's answer would be refused.
+    /// Whether the receipt of a redriven job stays valid when its first attempt is excused (not counted) because of a
+    /// full disk. Excusing the attempt resets the job to 0 attempts. Without this rule, the job then looks undelivered,
+    /// and its worker's answer is refused.
     pub(crate) fn keeps_uncounted_attempt_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }
@@ -149,8 +151,9 @@ impl FormatRules {
         self >= Self::Format6 && !mutant::is_broken(Mutant::SleeperKeepsKey)
     }
 
-    /// Returns the grace period after a worker's node is lost. Within that time, the worker can extend its jobs through
-    /// another node. A worker needs up to four seconds to notice that its node is frozen.
+    /// Returns the grace period after a worker's node is lost. During this period, the worker can reconnect to another
+    /// node and extend its jobs. The period should cover the up to four seconds that a worker needs to notice that its
+    /// node is frozen.
     pub(crate) fn node_loss_grace_ms(self) -> u64 {
         if self >= Self::Format4 { 6_000 } else { 3_000 }
     }

@@ -53,7 +53,7 @@ pub struct Consumer {
     pub active_ms: u64,
     pub(super) pace: DeliveryTiming,
 
-    /// The jobs before their first delivery.
+    /// The jobs that have not been delivered yet.
     pub(super) backlog: Backlog,
     /// The jobs between their first delivery and their end. This field is private, so that only `life.rs` can change a job.
     pending: PendingJobs,
@@ -65,7 +65,8 @@ pub struct Consumer {
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
-    /// The job events of the current change, which are later applied to the queue's cards. Empty between two changes.
+    /// The job events that the current change to this consumer has produced. They are later applied to the queue's
+    /// cards. Empty when no change is in progress.
     pub(super) reports: Vec<CardReport>,
 }
 
@@ -74,7 +75,7 @@ pub struct Consumer {
 pub(super) struct DeliveryTiming {
     /// The time at which a group must next try to deliver jobs, even if nothing else happens.
     pub wake_ms: Option<u64>,
-    /// Whether some member could still take more jobs after the last round of deliveries. If so, a new record triggers
+    /// Whether some member still had free capacity after the last round of deliveries. If so, a new record triggers
     /// another round.
     pub has_capacity: bool,
     /// The consumer delivers nothing before this time, because a worker has deferred the whole consumer.
@@ -124,8 +125,8 @@ impl Consumer {
         &self.pending
     }
 
-    /// Returns the topic that this consumer reads, and its dead-letter topic if needed. `key` is the consumer's own
-    /// key.
+    /// Returns the topic that this consumer reads. Includes the dead-letter topic if pending jobs need its records.
+    /// `key` is the consumer's own key.
     pub(crate) fn source<'a>(&self, key: &'a Key, topics: &'a Topics) -> RecordSource<'a> {
         static EMPTY_TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
         let dead = self
@@ -144,13 +145,13 @@ impl Consumer {
         self.backlog.selector(stream)
     }
 
-    /// Returns the offset at which the search for new records continues, as of the consumer's last change.
+    /// Returns the offset where the search for new records resumes, as stored at the consumer's last change.
     pub fn next_offset(&self) -> u64 {
         self.backlog.stored_position()
     }
 
-    /// Returns the offset below which only the newest record of each key is delivered. See
-    /// [`ConsumerStart::newest_below`].
+    /// Returns [`ConsumerStart::newest_below`]. Below that offset, the consumer delivers only the newest record of each
+    /// key.
     pub fn newest_below(&self) -> u64 {
         self.backlog.newest_below()
     }

@@ -1,4 +1,4 @@
-//! The inputs that a consumer may read while it changes. All of them are replicated, so every node makes the same decisions.
+//! The read-only inputs for a change to a consumer. All inputs are replicated, so every node makes the same decisions.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Now {
 /// The inputs for one change of one consumer, and the list of members that the change wakes.
 pub(crate) struct Context<'a> {
     pub source: RecordSource<'a>,
-    /// The replicated clock, by which all deadlines are set. It pauses while the cluster is down.
+    /// The replicated clock. All deadlines use this clock, which pauses while the cluster is down.
     pub now_ms: u64,
     /// Cluster time. It is used only for display.
     pub date_ms: u64,
@@ -56,7 +56,7 @@ impl<'a> RecordSource<'a> {
     }
 
     /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
-    /// letter, if it had one. Call this only if that letter is already deleted as well.
+    /// letter, if there was one. Call this only if the dead letter is deleted too.
     pub(crate) fn deletion_reason(self, offset: u64, copy: Option<u64>) -> EndReason {
         let state = match copy {
             Some(copy) => self

@@ -27,15 +27,14 @@ pub enum Failure {
     MemberLeft,
     Rejected,
     Deferred,
-    /// `Sleeping` means that the job has gone to sleep. When the sleep ends, the value is `Woken` until the job's next
-    /// delivery.
+    /// The job is asleep. When the sleep ends, the value changes to `Woken` and stays so until the job's next delivery.
     Sleeping,
     Woken,
 }
 
 impl Failure {
-    /// Returns the value of the header `dead-reason`. `failure` is `None` if the node to which the job's last worker
-    /// was connected was lost.
+    /// Returns the value of the header `dead-reason`. `failure` is `None` if the job's last attempt ended because the
+    /// worker's node was lost.
     pub fn dead_reason_header(failure: Option<Self>) -> &'static str {
         match failure {
             Some(Self::Timeout) => "ack_timeout",
@@ -67,15 +66,15 @@ impl EndReason {
     }
 }
 
-/// Whether a job has stored steps. Such a job needs a worker that supports steps, because another worker would repeat
-/// them.
+/// Whether a job has stored steps. A job with stored steps needs a worker that supports steps, because any other worker
+/// would run those steps again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum StepUse {
     #[default]
     None,
     Stored,
-    /// The job has steps and became due, but no worker that supports steps could take it. It now waits in a separate
-    /// list of due jobs.
+    /// The job has steps and is due, but no worker that supports steps was available. The job waits in a separate list
+    /// of due jobs.
     SetAside,
 }
 
@@ -94,8 +93,8 @@ pub(crate) enum PendingPlace {
     Parked,
     /// The job is due for redelivery, and waits until its lane is served.
     Due,
-    /// The job is running but has lost its holder (the member or pull that received it), and other jobs wait for its
-    /// attempt to end. The consumer must therefore wake at this job's deadline.
+    /// The job is running but has lost its holder (the member or pull that received it). Other jobs are waiting for
+    /// this attempt to end, so the consumer must wake up at this job's deadline.
     Watched,
 }
 
@@ -169,7 +168,8 @@ impl PendingJob {
         self.rare.take_if(|rare| **rare == *NO_RARE_FIELDS);
     }
 
-    /// Returns whether a worker may be processing the job. This includes a worker whose node was lost.
+    /// Returns whether a worker could still be processing the job. That includes the case where the worker's node was
+    /// lost.
     pub(crate) fn is_at_worker(&self) -> bool {
         matches!(self.place, PendingPlace::Held | PendingPlace::Watched)
             || (self.place == PendingPlace::Waiting && self.delivery > 0 && self.failure.is_none())
@@ -180,15 +180,15 @@ impl PendingJob {
     /// Returns false for a rejected job, a parked job, and a redriven job that is not delivered yet. Otherwise a late
     /// acknowledgement by offset would undo the rejection, parking or redrive.
     ///
-    /// A redriven job with 0 attempts normally counts as not delivered. But its attempt may just not have been counted.
-    /// So if `trusts_receipt` is set, a job that has a valid receipt counts as delivered.
+    /// A redriven job with 0 attempts normally counts as not delivered. But a delivered job also has 0 attempts if its
+    /// attempt was excused (not counted). So if `trusts_receipt` is set, a job with a valid receipt counts as
+    /// delivered.
     pub(crate) fn accepts_answer(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
 
-    /// Returns whether the job has crashed so many workers that it may only be delivered to a worker without other
-    /// jobs.
+    /// Returns whether the job has crashed so many workers that it must run alone on a worker.
     pub(crate) fn is_isolated(&self) -> bool {
         self.losses >= LOSSES_TO_ISOLATE
     }

@@ -49,7 +49,7 @@ impl Key {
         }
     }
 
-    /// Builds a key from the name under which a consumer is listed as a group. The inverse of [`Self::listed_name`].
+    /// Builds a key from a consumer's name as it appears in the list of groups. The inverse of [`Self::listed_name`].
     pub fn from_listed_name(topic: impl Into<Arc<str>>, listed: &str) -> Self {
         match nats_consumer(listed) {
             Some(name) => Self::nats(topic, name),
@@ -57,7 +57,7 @@ impl Key {
         }
     }
 
-    /// Returns the name under which the consumer is listed as a group.
+    /// Returns the consumer's name as it appears in the list of groups.
     pub fn listed_name(&self) -> String {
         match self.kind {
             Kind::Group => self.name.to_string(),

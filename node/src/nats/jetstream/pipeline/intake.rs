@@ -1,5 +1,6 @@
-//! Lets the acknowledgements of a busy worker share commits. An acknowledgement that needs no answer waits while the
-//! connection's previous batch is being committed, unless another kind of operation follows it.
+//! Holds back a busy worker's acknowledgements, so that several of them share one commit. Only acknowledgements that
+//! need no answer are held. They are released when the connection's previous batch is committed, or when another kind
+//! of operation arrives.
 
 use std::collections::VecDeque;
 

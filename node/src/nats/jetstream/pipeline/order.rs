@@ -1,6 +1,6 @@
-//! Keeps a connection's messages, acknowledgements and pulls from overtaking its earlier API requests. Each waits only
-//! for the requests about the same stream or key, so the reads and writes of different streams and keys still share
-//! their round trips.
+//! Keeps a connection's messages, acknowledgements and pulls from overtaking its earlier API requests. An operation
+//! waits only for earlier requests about the same stream or key. So reads and writes of different streams and keys can
+//! still share a round trip.
 
 use std::collections::VecDeque;
 
@@ -17,8 +17,8 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Returns the scope of the API request whose subject after `$JS.API.` is `name`. Returns `None` for a pull: later
-    /// messages must not wait for a pull, because the pull may be waiting for them.
+    /// Returns the scope of the API request `$JS.API.<name>`. Returns `None` for a pull. Later messages must not wait
+    /// for a pull, because the pull itself could be waiting for those messages.
     pub(super) fn from_api_subject(name: &str) -> Option<Self> {
         let parts: Vec<&str> = name.splitn(5, '.').collect();
         let (stream, verb) = match parts[..] {
@@ -42,7 +42,8 @@ impl Scope {
     }
 }
 
-/// The requests that may have no answer yet, the oldest first. The pipeline's queue bounds their number.
+/// The requests that were unanswered at the last check, oldest first. The size of the pipeline's queue limits their
+/// number.
 #[derive(Default)]
 pub(super) struct UnansweredRequests(VecDeque<(Scope, oneshot::Receiver<()>)>);
 
@@ -68,7 +69,8 @@ impl UnansweredRequests {
         }
     }
 
-    /// Returns whether a request may still change a stream or a consumer, so that a pull must stay behind it.
+    /// Returns whether an unanswered request changes a stream or a consumer. If so, a new pull must wait its turn
+    /// behind that request.
     pub(super) fn has_change(&mut self) -> bool {
         self.forget_answered();
         self.0.iter().any(|(scope, _)| scope.is_change)

@@ -46,8 +46,8 @@ impl State {
         Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
     }
 
-    /// Checks that a sleeping job waits for an event that can still happen. If the card is kept for the job's parent,
-    /// also checks that the parent's join exists.
+    /// Checks that the event that a sleeping job waits for can still happen. For a child whose card is kept for its
+    /// parent, also checks that the parent's join exists.
     fn is_sleep_consistent(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()
@@ -110,8 +110,9 @@ impl State {
         }
     }
 
-    /// Checks that exactly one job with the card's unique name may run, and that at most one other job waits for it. Jobs
-    /// with one key can share the name, see `is_name_taken`.
+    /// Checks that exactly one job with the card's unique name is allowed to run, and that at most one more is on hold
+    /// behind it. Exception: several runnable jobs can share the name if they all have the same key (see
+    /// `is_name_taken`).
     fn respects_unique_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
             let (held, free): (Vec<_>, Vec<_>) = self

@@ -1,12 +1,12 @@
 //! Stores the children of joins and wakes their parents. Cancels the open children when their parent ends, and retries
 //! the dead children when their parent is retried. A parent sends its list of children in one or more *pieces*.
 //!
-//! A child is identified by its position in the list, so a parent that runs again does not store it twice. Every job
-//! ends through `record_job_end` or the removal of its card, and both paths update the parent's join. So the parent is woken
-//! no matter how its children end.
+//! A child is identified by its position in the list, so a parent that runs again does not store the child twice. Every
+//! job ends through `record_job_end` or the removal of its card, and both paths update the parent's join. So the parent
+//! is woken no matter how its children end.
 //!
-//! A parent can have a million children. So work on all children is a *task*, which is spread over several log
-//! entries.
+//! A parent can have a million children, too many to update in one log entry. So an update of all children runs as a
+//! *task* that is spread over several entries.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
@@ -26,7 +26,7 @@ use crate::{
     sweeps::purgeable_per_entry,
 };
 
-/// How long a task on a join's children pauses if a queue has reached a limit and cannot cancel or retry a child.
+/// How long a join's task pauses when it cannot cancel or retry a child because the child's queue has reached a limit.
 const JOIN_TASK_PAUSE_MS: u64 = 1_000;
 
 fn nesting_level(card: &Card) -> u8 {
@@ -34,8 +34,9 @@ fn nesting_level(card: &Card) -> u8 {
 }
 
 impl State {
-    /// Checks one piece of a parent's list of children. The piece starts with `known`, the hashes of children that are
-    /// already stored, which must match those children. `messages` are the new children that follow.
+    /// Checks one piece of a parent's list of children. A piece has two parts. `known` comes first: the hashes of
+    /// children that were sent before. Each hash must match the stored child at its position. `messages` follows, and
+    /// holds the new children.
     pub(super) fn plan_child_list_piece<'a>(
         &self,
         parent: &Card,
@@ -165,8 +166,8 @@ impl State {
         let card = self.edit_card(child.number, Slot::Offset(child.offset), |card| {
             card.parent = Some(link);
         });
-        // The child may have ended already: `store` cancels a child that the group's filter skips. Tell the join about
-        // such an end, and also about a child that replaces an earlier one.
+        // Update the join in two cases: the new child replaces an earlier child, or the new child has already ended. It
+        // ends at once if the group's filter skips it, because `store` then cancels it.
         if card.end.is_some() || renews {
             self.jobs.update_joins(&card);
         }
@@ -193,8 +194,8 @@ impl State {
             && !mutant::is_broken(Mutant::ChildDisplacesParent)
     }
 
-    /// Rejects a parent that has listed different children than in an earlier run. If it continued, it could match the
-    /// children's results with the wrong items.
+    /// Rejects a parent whose list of children differs from the list in its earlier run. If the parent continued, it
+    /// could pair the children's results with the wrong items of its list.
     pub(super) fn reject_parent(&mut self, origin: Origin, number: u64, receipt: Receipt) {
         let (verdict, date_ms) = (
             Verdict::Reject {
@@ -221,9 +222,9 @@ impl State {
         }
     }
 
-    /// Refuses to turn on `order: key` while a parent may be waiting for a keyed child in this queue, because that
-    /// could deadlock. The child could wait for a key that its own parent has locked, or several parents could block
-    /// each other's children. Ended children count too, because a retry of their parent can run them again.
+    /// Refuses to turn on `order: key` if a parent could be waiting for a keyed child in this queue. Ordering by key
+    /// could then deadlock: the child could wait for a key that its own parent has locked, or several parents could
+    /// block each other's children. Ended children count too, because retrying their parent can run them again.
     pub(in crate::apply) fn order_refusal(
         &self,
         key: &Key,
@@ -241,7 +242,8 @@ impl State {
             .then_some(PublishOutcome::Work(WorkOutcome::KeyedChildren))
     }
 
-    /// Returns whether a task will cancel this child or one of its ancestors. The child must not start meanwhile.
+    /// Returns whether a pending join task will cancel this child or one of its ancestors. If so, the child must not be
+    /// delivered to a worker.
     pub(super) fn is_about_to_cancel(&self, link: ParentLink) -> bool {
         let has_work = self.jobs.joins.first_task().is_some() || self.jobs.first_busy_register().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
@@ -295,16 +297,16 @@ impl State {
                     next,
                     due_ms: self.clock_ms + JOIN_TASK_PAUSE_MS,
                 },
-                // Setting `due_ms` to now queues the rest of this task behind new tasks, whose `due_ms` is 0. So a
-                // long task does not delay waking other parents.
+                // Set `due_ms` to now, so that the rest of this task runs after any new tasks, which have a `due_ms` of
+                // 0. Otherwise a long task would delay the wake-up of other parents.
                 None => JoinTask {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // Store the task's progress only if the join's phase is unchanged. A parent can share a queue with its
-            // children, so updating the children may have ended the parent. That starts a new task, which must not be
-            // overwritten.
+            // Store the task's progress only if the join's phase is unchanged. Updating the children can end the
+            // parent, if the parent is in the same queue. Ending the parent changes the phase and starts a new task,
+            // and this code must not overwrite that new task.
             self.jobs.joins.edit(id, |now| {
                 now.task = if now.phase == join.phase {
                     Some(task)
@@ -316,7 +318,7 @@ impl State {
     }
 
     /// Cancels or retries `children` according to their parent's state. All `children` must belong to one queue. If
-    /// that queue has reached a limit, returns `Err` with the position of the child at which to continue.
+    /// that queue reaches a limit, returns `Err` with the position of the first child that is still to be processed.
     fn cancel_or_retry_children(
         &mut self,
         id: u64,
@@ -328,8 +330,8 @@ impl State {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // Copy the child's current state into the join. A complete join ignores retries of its children, so its
-            // copy may be stale when the join is reopened.
+            // Copy the child's current state into the join. While a join is complete, it ignores retries of its
+            // children. So the state that it stores for a child can be stale when the join is reopened.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.record_child_end(link, card.state());
             }

@@ -1,10 +1,11 @@
 //! Offers each job that died by a crash or timeout to one worker, so that the worker can report the death to its
 //! application.
 //!
-//! A worker that fails a job's last attempt reports the failure itself. After a crash or a timeout, no worker knows that the
-//! job has died. So the job's card is marked until a worker has claimed the job and confirmed its report. Reporting may crash
-//! that worker, too. Therefore a claim expires, and a job is offered only a few times. Retrying or cancelling the job removes
-//! the mark.
+//! If a job's last attempt fails normally, its worker reports the failure. After a crash or a timeout, no worker knows
+//! that the job has died. So the job's card is marked as an unreported crash, until a worker claims the job and
+//! confirms the report. Retrying or cancelling the job also removes the mark.
+//!
+//! The reporting worker can crash, too. So a claim expires, and each job is offered only a few times.
 
 use wiber_protocol::{
     job::{AttemptOutcome, CRASH_CLAIM_MS, CRASH_OFFERS},

@@ -22,7 +22,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// What happens to a new job because of existing jobs with the same unique name.
+/// How the existing jobs with the same unique name affect a new job.
 #[derive(Default)]
 struct UniqueVerdict {
     /// If the new job is dropped as a duplicate, the serial of the existing job.
@@ -70,9 +70,9 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, do this
-        // check for every job that asks to replace another, even if no such job was found. The job to replace may be an
-        // earlier job of the same batch, which is not stored yet.
+        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check this
+        // for every job that sets `replaces`, even if no job to replace was found. The job to replace could come
+        // earlier in the same batch, and would then not be stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -129,9 +129,9 @@ impl State {
             .collect();
         all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
-        // Look for an open job of which the new job is a duplicate. Ignore a cancelled job that a worker still holds,
-        // because that job will not do the work. If a step enqueues the new job, also ignore the job that runs the
-        // step.
+        // Look for an open job that the new job duplicates. Ignore a cancelled job that is still on a worker, because a
+        // cancelled job will not do the work. If a running job enqueues the new job in a step, ignore that running job
+        // too.
         let compared = if self.format.at_least(FLOWS_FORMAT) {
             all.len()
         } else {
@@ -162,8 +162,8 @@ impl State {
         }
     }
 
-    /// Stores a job that has passed admission. Checks for duplicates again, because the job may duplicate an earlier
-    /// job of the same batch, which was not stored yet during admission.
+    /// Stores a job that has passed admission. Checks for duplicates again, because admission could not see the earlier
+    /// jobs of the same batch: they were not stored yet.
     pub(in crate::apply) fn enqueue(
         &mut self,
         origin: Origin,
@@ -282,8 +282,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // Keep the enqueue time, the claim on a unique name, and the steps from the delayed job's old card. Take
-            // the other fields from the message, because the old card lacks them if `backfill_delayed_card` created it.
+            // Copy the enqueue time, the claim on a unique name, and the steps from the delayed job's old card. The
+            // other fields come from the message, because a card created by `backfill_delayed_card` does not have them.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -291,8 +291,8 @@ impl State {
             self.jobs.labels.release(old.user);
         }
         self.jobs.cards.insert(number, Slot::Offset(offset), &card);
-        // The group's filter may skip this job, which then never runs. If the job was enqueued or delayed, a client may
-        // be waiting for it, so end it as cancelled. Otherwise just discard its card.
+        // A job that does not match the group's filter never runs. If the job was enqueued or delayed, end it as
+        // cancelled, because a client could be waiting for it. For any other message, just discard the card.
         let group = self.consumers.get(&Key::queue(record.topic.clone()));
         if group.is_some_and(|group| !group.definition.filters.is_empty())
             && self.open_job(number, offset, self.clock_ms).is_none()
@@ -369,8 +369,8 @@ impl State {
         self.jobs.labels.text(card.user)
     }
 
-    /// Takes the next delayed message after the id `after`, and creates its card if it has none. A message has no card
-    /// if it was stored before its queue had a register.
+    /// Finds the queue's next delayed message after the id `after`, and creates a card for it if it has none. Cards are
+    /// missing for messages that were stored before their queue had a register.
     pub(super) fn backfill_delayed_card(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self

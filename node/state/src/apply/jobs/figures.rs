@@ -50,8 +50,8 @@ impl State {
         }
     }
 
-    /// Records the end of an attempt. `run` is the result of [`Card::end_attempt`]. If a worker acknowledges the job after
-    /// its timeout, `is_done` is true but `run` can be `None`.
+    /// Adds an ended attempt to the statistics. `run` is the result of [`Card::end_attempt`]. It can be `None` even
+    /// though `is_done` is true, when a worker acknowledges the job after the attempt has timed out.
     pub(super) fn record_attempt_end(
         &mut self,
         number: u64,

@@ -1,8 +1,9 @@
 //! Passes a unique name from job to job.
 //!
-//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is stored
-//! as a delayed message without a due time. It gets that time when the first job has ended and left its worker. So the
-//! delivery engine knows nothing of unique names. `is_name_taken` has the one exception.
+//! A unique name belongs to at most two jobs: one that is allowed to run, and a successor (see `is_name_taken` for the
+//! one exception). The successor is *held*: it is stored as a delayed message without a due time. Its due time is set
+//! once the first job has ended and is no longer on a worker. Because waiting is just a delay, the delivery engine
+//! needs no logic for unique names.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
@@ -18,8 +19,8 @@ use crate::{
 };
 
 impl State {
-    /// Returns the open jobs that hold the unique name `name`. Asks the queue's group whether each job is still open,
-    /// because the card of a deleted job may not be updated yet.
+    /// Returns the open jobs that hold the unique name `name`. Checks with the queue's group that each job is still
+    /// open, because a card can be stale after its job was deleted.
     pub(super) fn unique_name_holders(
         &self,
         number: u64,
@@ -42,14 +43,14 @@ impl State {
 
     /// Returns whether the job in `slot` is dead and another job has since taken its unique name.
     ///
-    /// A dead job can be *parked*: it keeps its key locked. For a parked job, two kinds of other job do not count as
-    /// having taken the name:
+    /// A dead job can be *parked*: it keeps its key locked. Two kinds of job do not count as having taken a parked
+    /// job's name:
     ///
-    /// - A job that waits for the same key. If it counted, there would be a deadlock: it waits for the dead job's key,
-    ///   and the dead job could not be retried without the name. After the retry, both jobs hold the name, and the
-    ///   key's lock keeps them from running at once.
-    /// - A single delayed job, whose key is unknown. It becomes the dead job's successor. But if the delayed job has a
-    ///   successor of its own, the name counts as taken.
+    /// - A job that waits for the same key. Counting it would deadlock: it waits for the dead job's key, while the dead
+    ///   job cannot be retried without the name. After the retry, both jobs hold the name, and the lock on the key
+    ///   keeps them from running at the same time.
+    /// - A single delayed job, whose key is unknown. That job becomes the dead job's successor. But if the delayed job
+    ///   already has a successor of its own, the name counts as taken.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         let Some(name) = self.dead_job_unique_name(number, slot) else {
             return false;
@@ -102,7 +103,8 @@ impl State {
         }
     }
 
-    /// Makes the delayed job with the unique name `name` wait for a retried job, which has taken the name back.
+    /// Puts the delayed job with the unique name `name` on hold, because a retried job has reclaimed that name and must
+    /// end first.
     pub(super) fn hold_successor(&mut self, number: u64, name: (u64, u64)) {
         let queue = self.jobs.register(number).queue.clone();
         let successor = self
@@ -118,8 +120,8 @@ impl State {
         });
     }
 
-    /// Returns whether `op` would move a queue's position while a running job holds a unique name. Such a seek discards
-    /// all deliveries, so it would free the name while the job still runs.
+    /// Returns whether `op` is a seek on a queue while a running job holds a unique name. A seek discards all
+    /// deliveries, so it would free the name while the job is still running.
     pub(in crate::apply) fn frees_running_name(&self, topic: &str, op: &GroupOp) -> bool {
         let moves_queue = matches!(op.action, GroupAction::Seek { .. }) && op.group == QUEUE_GROUP;
         let has_names = |number| {

@@ -1,9 +1,11 @@
 //! Stores the results and errors of jobs.
 //!
-//! Each result or error is a note that directly follows the worker's answer in the same log entry. The note is stored
-//! only if that answer has taken effect. The answer takes effect even if the note is refused, so a job can always end.
-//! Libraries before version 0.3.0 send no note, and publish the result to the topic `results.<queue>`. The code calls
-//! that a *released result*, and applies the same rules to it.
+//! A result or an error is sent as a *note*: a record that directly follows the worker's answer in the same log entry.
+//! The note is stored only if the answer has taken effect. The answer takes effect even if the note is refused, so a
+//! job can always end.
+//!
+//! Libraries before version 0.3.0 send no note, and publish the result to the topic `results.<queue>` instead. The same
+//! rules apply to such a *released result*.
 
 use std::sync::Arc;
 
@@ -67,8 +69,8 @@ impl State {
             self.jobs
                 .cards
                 .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                    // Point the card at the note, even if the card already points at a result in `results.<queue>`. That
-                    // result can expire early, whereas a note is kept as long as the card.
+                    // Point the card at the note, even if the card already points at a result in `results.<queue>`. The
+                    // note is safer: it is kept as long as the card, whereas a result in that topic can expire early.
                     (Some(end), _) if end.state == JobState::Done && end.result_note_offset().is_none() => {
                         end.result = StoredResult::Note(offset);
                     }
@@ -81,8 +83,9 @@ impl State {
         is_used.then(|| self.add_note(record))
     }
 
-    /// Marks a job's result as empty rather than missing, if the note `record` is such a result. Call this after the
-    /// card refers to the note, and before [`Self::add_note`].
+    /// If the note `record` is an empty result (no body and no error header), marks it as `EmptyNote` on the card, to
+    /// distinguish it from a missing result. Call this after the card refers to the note, and before
+    /// [`Self::add_note`].
     pub(super) fn mark_empty_result(&mut self, number: u64, slot: Slot, record: &Record) {
         let is_empty =
             record.body.is_empty() && record.headers.iter().all(|(name, _)| name != HEADER_RESULT_ERROR);
@@ -140,8 +143,8 @@ impl State {
                 end.result = result;
             }
         });
-        // Give the topic explicit default settings. The cluster's retention skips topics that have settings, so it then
-        // deletes no results.
+        // Configure the topic explicitly with the default settings, so that the cluster's retention does not delete the
+        // results. That retention skips every topic that has its own settings.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.edit_or_create(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);
@@ -150,7 +153,7 @@ impl State {
         has_room.then(|| self.store_message_or_result(record, true))
     }
 
-    /// Deletes the notes to which no card refers any more.
+    /// Deletes the notes that no card refers to any more.
     pub(crate) fn delete_unused_notes(&mut self) {
         if !self.jobs.unused_notes.is_empty() {
             let offsets = std::mem::take(&mut self.jobs.unused_notes);

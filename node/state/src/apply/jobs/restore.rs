@@ -35,8 +35,7 @@ impl State {
         }
     }
 
-    /// Releases the job in `slot` if it was waiting for an earlier job with the same unique name, and that earlier job
-    /// ended during the restore.
+    /// Releases the job in `slot` from its hold, if the earlier job with the same unique name ended during the restore.
     pub(in crate::apply) fn release_if_unblocked(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs

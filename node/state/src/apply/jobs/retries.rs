@@ -1,14 +1,16 @@
-//! Makes one retry of a parent repair its children, too.
+//! Extends the retry of a parent to its failed children, so that a single retry is enough.
 //!
-//! A complete join ignores its children, so that each run of the parent sees the same outcomes. A retry *reopens* the
-//! join: its dead children are retried, and the parent lists its children and waits for them again.
+//! A complete join ignores changes to its children, so that each run of the parent sees the same outcomes. Retrying the
+//! parent *reopens* the join: the dead children are retried, and the parent lists its children and waits for them
+//! again.
 //!
-//! A worker can *blame* a join for its job's error. That join is reopened even if later steps are stored. Its children
-//! that have ended without a result are *renewed*: their data may be deleted, so each is stored as a new job from the
-//! parent's list. Only a blamed join renews children, because a parent that never reads the results misses none.
+//! A worker can *blame* a join, that is, name it as the cause of the job's error. A blamed join is reopened even if
+//! later steps are stored. Its children that ended without a result are *renewed*: each is stored as a new job from the
+//! parent's list, because the old job's data could already be deleted. Only a blamed join renews children, because a
+//! missing result does not matter to a parent that never reads it.
 //!
-//! A run stops at its first error, so it blames only one join. The retry therefore stays *due* for the other joins: when
-//! a later run blames one of them, that join is reopened at once, and the parent runs again instead of dying.
+//! A run stops at its first error, so it blames only one join. The retry therefore stays *due* for the other joins. If
+//! a later run blames one of those joins, that join is reopened at once, and the parent runs again instead of dying.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, JobStatus, StepKind},
@@ -53,8 +55,8 @@ impl State {
         }
     }
 
-    /// Removes the mark that names a complete join as the cause of the job's error. Called when another attempt begins,
-    /// because the new attempt may get past the error.
+    /// Clears the blame on the card's complete joins (see `blame_join`). Called when a new attempt begins, because that
+    /// attempt might not hit the same error.
     pub(super) fn clear_join_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
@@ -81,8 +83,8 @@ impl State {
     /// Reopens joins of a retried parent, so that their failed children run again. Two kinds of join are reopened:
     ///
     /// - The join that the worker blamed for the error.
-    /// - A join with dead children, because they have probably caused the failure. Such a join is not reopened if a
-    ///   later stored step or join may depend on its outcomes.
+    /// - A join with dead children, because those children probably caused the failure. This join stays closed if a
+    ///   later step or join is stored that could depend on its outcomes.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
@@ -111,8 +113,8 @@ impl State {
         self.record_child_end_time(id);
     }
 
-    /// Records on the complete join `id` that the parent's retry still applies to it. If a later run blames this join
-    /// for an error, the join is reopened at once.
+    /// Sets `is_retry_due` on the complete join `id`, so that the parent's retry can still reach this join later. If a
+    /// later run blames this join for an error, the join is reopened at once.
     fn mark_retry_due(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
@@ -182,8 +184,8 @@ impl State {
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // If the old job was still waiting in this join, the join's children were cancelled when the old
-                    // job ended. Mark the join as blamed, because that makes the new job store the children again.
+                    // If the old job ended while it was waiting in this join, the join's children were cancelled. Mark
+                    // the join as blamed, so that the new job stores those children again.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.mark_retry_due(id);

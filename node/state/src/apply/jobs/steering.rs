@@ -1,7 +1,8 @@
 //! Retries and cancels jobs by their serials.
 //!
-//! The action depends on the job's state: for example, a retry redrives a dead job, but only ends the wait of a delayed job.
-//! The state can change while the request is being committed, so the action is chosen here and not by the receiving node.
+//! The action depends on the job's state. For example, a retry redrives a dead job, but only makes a delayed job due
+//! now. The job's state can change while the request is being committed. So the action is chosen here, when the entry
+//! is applied, and not by the node that received the request.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -86,8 +87,8 @@ impl State {
         })
     }
 
-    /// Flags each cancelled job among `serials`, so that its worker learns that it should kill the job. This includes
-    /// jobs that an earlier request has cancelled.
+    /// Sets a flag on each cancelled job among `serials` that tells its worker to kill the job. Jobs that an earlier
+    /// request cancelled are flagged too.
     fn request_kills(&mut self, number: u64, serials: &[u64]) {
         for serial in serials {
             let slot = self.jobs.slot_of(number, *serial);
@@ -125,8 +126,9 @@ impl State {
         }
     }
 
-    /// Redrives or drops the dead job at `offset`. `letter` is the offset of its dead letter, if the job's card stores
-    /// that offset. Otherwise the letter is looked up in the group, which remembers only its newest dead jobs.
+    /// Redrives or drops the dead job at `offset`. `letter` is the offset of the job's dead letter as stored on its
+    /// card. If `letter` is `None`, the dead letter is looked up in the group, which remembers only its newest dead
+    /// jobs.
     pub(super) fn redrive_or_drop_job(
         &mut self,
         origin: Origin,
@@ -188,7 +190,7 @@ impl State {
             },
         );
         // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is already long, delete
-        // the job's stored message, so that the job needs no place in the list.
+        // the job's message instead: a deleted job does not need an entry in the list.
         if self
             .consumers
             .get(&Key::queue(queue.clone()))

@@ -1,12 +1,12 @@
 //! Stores the steps, waits, signals and progress of jobs.
 //!
-//! A step is an atomic batch like a finish, but does not end its job. It needs a valid receipt, so a worker that has
-//! lost the job cannot store a step, and the step's messages are stored once. A step extends the job's deadline, or
-//! puts the job to sleep. Each request is checked completely before anything changes, so a refused step is not stored
-//! in part.
+//! A step is an atomic batch like a finish, but does not end its job. A step needs a valid receipt, so a worker that
+//! has lost the job cannot store a step, and the step's messages are stored only once. A step either extends the job's
+//! deadline or puts the job to sleep. Each request is checked completely before anything changes, so a refused step
+//! stores nothing.
 //!
-//! A wait and its signal share one step on the card, whichever arrives first. So a job cannot miss a signal that
-//! arrives just before it goes to sleep.
+//! A wait and its signal use the same step on the card: whichever arrives first creates the step. So a job cannot miss
+//! a signal that arrives just before the job goes to sleep.
 
 use wiber_protocol::{
     job::{
@@ -38,14 +38,14 @@ pub(super) struct StepPlan<'a> {
     pub sleeps_until_ms: Option<u64>,
     /// The messages to store, each with its index among the request's messages.
     pub messages: Vec<(usize, &'a Record)>,
-    /// If the step is a join: the position in the list of children that the request's first message gets.
+    /// For a join: the position of the request's first message in the list of children.
     pub first_position: u64,
-    /// Whether the messages replace children that lack their results (`retries.rs`).
+    /// Whether the messages replace children that ended without a result (see `retries.rs`).
     pub renews: bool,
 }
 
-/// Hashes the topic, key, job name and body of a child or a signal, to recognize it when it is sent again. Ids and
-/// trace headers are left out, because they may differ from run to run.
+/// Hashes the topic, key, job name and body of a child or a signal, so that a resent copy can be recognized. Ids and
+/// trace headers are left out, because they can differ from run to run.
 pub fn fingerprint(topic: &str, key: Option<&str>, headers: &[(String, String)], body: &[u8]) -> u32 {
     let name = headers.iter().find(|(header, _)| header == HEADER_JOB_NAME);
     let mut hasher = blake3::Hasher::new();
@@ -179,8 +179,8 @@ impl State {
         )))
     }
 
-    /// Returns whether another job may be waiting for this running job to end, and must not run at the same time as
-    /// this job's handler.
+    /// Returns whether this running job can block other jobs, because it claims a unique name or has locked a key. The
+    /// blocked jobs must not run at the same time as this job's handler.
     fn may_block_other_jobs(&self, key: &Key, offset: u64, card: &Card) -> bool {
         let locked = self
             .consumers
@@ -200,8 +200,8 @@ impl State {
         if !plan.renews {
             return self.batch_refusal(messages, author, |_| false);
         }
-        // A renewed child (one stored again after its parent's retry) reuses the old child's id. Check it without the
-        // id, so that it does not count as a duplicate.
+        // A child that is stored again after its parent's retry reuses the old child's id. Run the admission check
+        // without the id, because the child would otherwise be refused as a duplicate.
         let unnamed = messages.map(|child| Record {
             client_id: false,
             ..child.clone()
@@ -318,8 +318,8 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            // Never use a time before the end of an earlier step, even though cluster time can go backwards.
-            // `reopen_joins` relies on these times to tell which join came first.
+            // Cluster time can go backwards, so use at least the latest end time of the earlier steps. `reopen_joins`
+            // compares these times to find out which join came first.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = StoredStep {

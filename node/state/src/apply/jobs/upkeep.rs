@@ -1,8 +1,10 @@
-//! Removes ended jobs, and corrects the cards after records were deleted or a group was moved. Groups do not report
-//! these events job by job. In this file, a parameter `number` identifies a queue by the number of its register.
+//! Removes ended jobs, and corrects the cards after records were deleted or a group was moved. The cards must be
+//! scanned for this, because groups do not report which jobs these events affect. In this file, the parameter `number`
+//! is the number of a queue's register.
 //!
-//! The work is done in *visits*, each to one page of up to 32 cards. An entry makes only a few visits. Readers need not
-//! wait for a visit, because they derive a job's true state from the group and the topic (`read/jobs.rs`).
+//! The work is done in *visits*. A visit checks one page of up to 32 cards, and each entry makes only a few visits. So
+//! a card can be stale for a while. Readers are not affected, because they derive a job's true state from the group and
+//! the topic (`read/jobs.rs`).
 //!
 //! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and
 //! `keep_result` has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed
@@ -30,7 +32,7 @@ const RESULT_GRACE_MS: u64 = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum VisitReason {
     Due,
-    /// Jobs that ended at or before this time may be removed early.
+    /// Removes jobs early. Only jobs that ended at or before this time are eligible.
     Early(u64),
     /// The cards are checked again, because records were deleted, or the group or the settings have changed.
     Review,
@@ -57,7 +59,7 @@ impl State {
         }
     }
 
-    /// Returns the time of the replicated clock at which [`Self::run_job_upkeep`] or [`Self::run_join_tasks`] has work.
+    /// Returns when [`Self::run_job_upkeep`] or [`Self::run_join_tasks`] next has work to do, by the replicated clock.
     pub(crate) fn jobs_due_ms(&self) -> Option<u64> {
         let is_urgent = self.jobs.first_busy_register().is_some()
             || self.first_end_ms().is_some_and(|ms| self.may_remove_early(ms));
@@ -111,8 +113,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // Remove jobs only roughly in the order in which they ended. If the end times of several pages
-                // interleave, the exact order would cost one page visit for each job.
+                // Allow some slack, so that jobs are removed only roughly oldest first. If the end times of several
+                // pages interleave, an exact order would cost one page visit for each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit_card_page(
                     key,
@@ -204,8 +206,8 @@ impl State {
         }
     }
 
-    /// Updates the cards after consumed records were deleted. This matters in two cases: a NATS work queue deletes messages
-    /// without asking the groups, and a card must not point to a deleted dead letter.
+    /// Updates the cards after consumed records were deleted. Two cases need this. A NATS work queue deletes messages
+    /// without asking the groups. And when a dead letter is deleted, its job's card must stop pointing to it.
     pub(crate) fn sync_cards_after_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
             if self.streams.get(&name).is_some() || self.jobs.register_of_dead_topic(&name).is_some() {
@@ -260,8 +262,9 @@ impl State {
     /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. An example of
     /// such a request is a NATS purge with a wildcard subject.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
-        // Skip topics with `keep_per_key`. The code below recognizes a purged job by its fate `Cancelled`. In such a
-        // topic, a job that was displaced by a newer record of its key has the same fate, but must keep its result.
+        // Skip topics with `keep_per_key`. The code below treats every job with the fate `Cancelled` as purged. With
+        // `keep_per_key`, a job that a newer record of its key has replaced is also `Cancelled`, but must keep its
+        // result.
         let topic = self
             .topics
             .get(queue)
@@ -286,7 +289,7 @@ impl State {
         }
     }
 
-    /// Continues the erasure of deleted jobs' data from the cards, for a few milliseconds.
+    /// Continues erasing the data of deleted jobs from the cards, within one entry's work budget (a few milliseconds).
     pub(crate) fn continue_job_erasure(&mut self) {
         let mut work = work_per_entry();
         while work.0 > 0
@@ -461,8 +464,8 @@ impl State {
             .and(self.keep_done_ms(number))
             .map(|ms| ended_ms + ms);
         let next_ms = of_data.into_iter().chain(card.expiry_ms()).filter(is_later).min();
-        // Schedule another visit, to check whether the job's data still exists. Another group may finish the record,
-        // which deletes the data without notifying the card.
+        // Schedule another visit to check whether the job's data still exists. The data can be deleted when another
+        // group finishes the record, and the card is not updated when that happens.
         let again_ms = || {
             let is_temporary = card.finished_ms().is_some()
                 && (self.deletes_consumed(&self.jobs.register(number).queue)

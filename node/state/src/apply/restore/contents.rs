@@ -81,8 +81,9 @@ impl State {
         Ok(())
     }
 
-    /// Skips offsets, so that the topic's next record gets `last + 1`. Fails with `TopicBusy` if the skip needs a new
-    /// entry or index segment. A retry then succeeds.
+    /// Skips offsets, so that the topic's next record is stored at `last + 1`. Fails with `TopicBusy` if the current
+    /// entry has already written to the topic, or if the skip is too large for the current index segment. A retry then
+    /// succeeds, because it lands in a new entry or segment.
     fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
         let topic = self.topics.existing(name).ok_or(INVALID_RECORD)?;
         require(
@@ -140,8 +141,8 @@ impl State {
         Ok(self.append_restored_record(record, |topic| topic.add(&row, arrival)))
     }
 
-    /// Gives `record` the topic's next offset by calling `add`. `add` returns whether the record is the topic's first
-    /// in this entry.
+    /// Appends `record` to its topic at the next offset. The callback `add` must add the record to the topic, and
+    /// return whether it is the topic's first record in this entry.
     pub(super) fn append_restored_record(
         &mut self,
         record: &Record,

@@ -1,9 +1,9 @@
-//! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the state.
-//! This applies from log format 4 on.
+//! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the
+//! state. This applies from log format 4 on.
 //!
-//! Each cut of the log removes the errors that workers have reported for deleted records. An erasure also removes keys:
-//! a pending job ends if no record with its key is left, unless a worker has the job. No stored record waits for such a
-//! key, so unlocking the key does not change the order of deliveries.
+//! Each cut of the log removes the errors that workers have reported for deleted records. An erasure also removes keys.
+//! If all records with a pending job's key are deleted, the job ends, unless it is on a worker. Ending the job unlocks
+//! its key. That cannot change the order of deliveries, because no stored record is waiting for the key.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -106,9 +106,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.offsets_of_key(key).is_none())
         };
-        // If only errors are erased, stop at `log_start_offset`. Later jobs need no visit, because such a job ends or
-        // loses its error as soon as its record is deleted. That is not true of a job with a copy in a dead letter, so
-        // visit all jobs if any has such a copy.
+        // When erasing only errors, stop at `log_start_offset`. A job at a higher offset needs no visit, because it
+        // ends or loses its error as soon as its record is deleted. Jobs with a copy in a dead letter are the
+        // exception, so if there are any, visit all jobs.
         let end = if walk.with_keys || self.pending().needs_dead_letters() {
             u64::MAX
         } else {

@@ -1,5 +1,5 @@
-//! Indexes a topic's consumers by their filters. A lookup for a subject then visits only the consumers whose filters
-//! may match, instead of all consumers.
+//! Indexes a topic's consumers by their filters. A lookup for a subject then visits only the consumers whose filter
+//! prefix matches the subject, instead of all consumers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,9 +54,9 @@ impl Filters {
         }
     }
 
-    /// Returns the names of the consumers whose filters may match `subject`. For `a.b.c`, these are the consumers
-    /// indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`. Each prefix has a sorted set of names, which is read
-    /// starting after the name `after` and wrapping around.
+    /// Returns the names of the consumers that are candidates for matching `subject`. For `a.b.c`, these are the
+    /// consumers indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`. The names under each prefix are sorted. They
+    /// are returned starting after the name `after`, and wrap around at the end.
     pub(crate) fn candidates_for_subject<'a>(
         &'a self,
         stream: &str,
@@ -79,7 +79,7 @@ impl Filters {
         })
     }
 
-    /// Returns the consumers that may share subjects with `filters`.
+    /// Returns the consumers whose filters could match some of the same subjects as `filters`.
     pub(crate) fn overlap_candidates<'a>(
         &'a self,
         stream: &'a str,

@@ -137,7 +137,8 @@ impl Consumers {
                 self.mark_topic_changed(topic);
                 true
             }),
-            // Still accept the old `Create` action. A member may have sent it just before the switch to log format 3.
+            // Still accept the old `Create` action, because a member could have sent it just before the switch to log
+            // format 3.
             GroupAction::Create {
                 next_offset,
                 settings,

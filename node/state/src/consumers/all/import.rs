@@ -1,4 +1,4 @@
-//! Gives a NATS consumer the position that it had on another server.
+//! Imports a NATS consumer at the position that it had on another server.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Consumers {
                 && topic.is_some_and(|topic| topic.record_size(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
-        // Make sure that each message has at least one attempt left. A worker may be handling the message now, but its
+        // Leave each message at least one attempt. A worker could be handling the message right now, but its
         // acknowledgement will go to the old server. So this cluster must be able to deliver the message again.
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);

@@ -15,7 +15,7 @@ use crate::{
     now::Now,
 };
 
-/// The work that one log entry may spend on sorting jobs into lanes, as a multiple of `max_search_steps()`. All consumers
+/// The work budget of one log entry for sorting jobs into lanes, as a multiple of `max_search_steps()`. All consumers
 /// share this budget.
 const PLANS_PER_ENTRY: usize = 2;
 

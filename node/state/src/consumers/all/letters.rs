@@ -1,7 +1,7 @@
 //! Tells consumers when their dead letters are stored, and protects the dead letters that pending jobs still need.
 //!
-//! A dead-letter topic with needed letters is *pinned*: it gets placeholder settings. That protects the letters,
-//! because the cluster's retention skips every topic that has settings.
+//! While pending jobs need its dead letters, a dead-letter topic is *pinned*: it is configured with placeholder
+//! settings. The cluster's retention skips every topic that has settings, so it does not delete those dead letters.
 
 use wiber_protocol::{rpc::PublishOutcome, settings::TopicPolicy};
 
@@ -25,7 +25,8 @@ fn pinned_settings() -> TopicPolicy {
     pinned
 }
 
-/// Returns whether `settings` were set only to exempt a dead-letter topic from the cluster's retention, and not by a user.
+/// Returns whether `settings` are the placeholder settings of a pinned dead-letter topic, rather than settings that a
+/// user chose.
 pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
     settings.description == PINNED_DESCRIPTION && *settings == pinned_settings()
 }

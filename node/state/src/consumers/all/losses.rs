@@ -1,8 +1,9 @@
 //! Updates the consumers of a topic after records were deleted. This applies to NATS consumers, and from log format 4
 //! on also to groups.
 //!
-//! A deleted message must not keep its key locked or count as pending. So at the end of each entry, the consumers with
-//! pending messages check the deleted offsets. If that is too much work for one entry, a sweep does it shortly afterwards.
+//! A deleted message must not keep its key locked or count as pending. So at the end of each entry, the consumers
+//! compare their pending messages with the deleted offsets. If the comparison is too much work for one entry, a sweep
+//! runs it shortly afterwards.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -31,8 +32,8 @@ const MAX_RECOUNTED_ITEMS: usize = 1_024;
 
 impl Consumers {
     /// Tells a topic's consumers that records were deleted: those at `offsets`, and all below the topic's first offset.
-    /// A NATS consumer then stops waiting for their acknowledgements, and the result lists the last delivery of each
-    /// such message. If the budget `work` is too small, changes no consumer and returns `None`.
+    /// NATS consumers stop waiting for acknowledgements of these records. Returns the last delivery of each message
+    /// that a NATS consumer was waiting for. If the budget `work` is too small, changes no consumer and returns `None`.
     pub(crate) fn forget_deleted_records(
         &mut self,
         name: &Arc<str>,
@@ -88,7 +89,8 @@ impl Consumers {
         }
     }
 
-    /// Returns the topics in which a consumer has a pending record below the topic's start offset.
+    /// Returns the topics where some consumer still has a pending record below the topic's start offset, that is, a
+    /// deleted record.
     pub(crate) fn topics_with_deleted_pending(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
         let is_behind = |key: &&Key| {
             let first = self.get(key).and_then(|consumer| consumer.pending().first());
@@ -100,8 +102,8 @@ impl Consumers {
 
     /// Tells the groups of a topic which of their pending records below `end` are deleted.
     ///
-    /// Starts at the group `next` and at `offset`. If the budget `work` runs out, saves the current position in these
-    /// two arguments for the next call, and returns false.
+    /// Resumes at the group `next` and at `offset`. If the budget `work` runs out, updates `next` and `offset` for the
+    /// next call, and returns false.
     pub(crate) fn mark_deleted_jobs_lost(
         &mut self,
         name: &Arc<str>,
@@ -149,8 +151,8 @@ impl Consumers {
 
     /// Cancels the redriven jobs that a purge selects.
     ///
-    /// Starts at the consumer `next` and the offset [`Purge::next`]. If the budget `work` runs out, saves the current
-    /// position there for the next call, and returns false.
+    /// Resumes at the consumer `next` and the offset [`Purge::next`]. If the budget `work` runs out, updates both for
+    /// the next call, and returns false.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -204,11 +206,11 @@ impl Consumers {
         true
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` holds the purged
-    /// subjects, and the consumers are also moved past the purged messages.
+    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` lists the purged
+    /// subjects, and the consumers also skip ahead past the purged messages.
     ///
-    /// Starts at the consumer `next` and at `offset`. If the budget `work` runs out, saves the current position in
-    /// these two arguments for the next call, and returns false.
+    /// Resumes at the consumer `next` and at `offset`. If the budget `work` runs out, updates `next` and `offset` for
+    /// the next call, and returns false.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,
@@ -265,9 +267,9 @@ impl Consumers {
 }
 
 impl Consumers {
-    /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it
-    /// before and after a request deletes records. That separates the request's deletions from other losses, so that
-    /// its records count as cancelled and not as lost.
+    /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it both
+    /// before and after a request deletes records. The first call accounts for earlier losses, so that the second call
+    /// can count the request's records as cancelled and not as lost.
     pub(crate) fn update_deletion_counts(&mut self, name: &Arc<str>, topics: &Topics) {
         self.update_deletion_counts_if(name, topics, |seen, sums| seen != sums);
     }
@@ -313,8 +315,8 @@ impl Consumers {
     }
 }
 
-/// Returns lower bounds for two offsets: that of the stream's first message, and that of its first message that matches
-/// `subjects`.
+/// Returns two lower bounds: for the offset of the stream's first message, and for the offset of its first message that
+/// matches `subjects`.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
     const MAX_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;

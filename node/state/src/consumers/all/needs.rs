@@ -25,7 +25,7 @@ static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 
 impl Consumer {
     /// Returns whether the consumer still needs the record at `offset`. A NATS consumer also needs a message that has
-    /// used up its attempts, because there is no dead letter with a copy of the message.
+    /// used up its attempts: no dead letter holds a copy, so the original must be kept.
     fn needs(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let is_open = self
             .pending()
@@ -44,10 +44,10 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether any consumer has not yet ended the record at `offset`.
+    /// Returns whether some consumer has not yet ended the record at `offset`.
     ///
-    /// A deleted record counts only while a worker holds it. A record that has used up its attempts at a NATS consumer
-    /// counts as ended, because a schedule would otherwise wait for that job for ever.
+    /// A deleted record counts as needed only while a worker holds it. A record that has used up its attempts at a NATS
+    /// consumer counts as ended. Otherwise a schedule would wait for that job for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics
             .get(topic)
@@ -72,9 +72,9 @@ impl Consumers {
     /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match the
     /// record's key.
     ///
-    /// The search starts with the consumer that follows `after` by name. This is a shortcut for the case that consumers
-    /// acknowledge in the order of their names. If `a` has just acknowledged the record, `b` still needs it, so the
-    /// search ends at once.
+    /// The search starts at the consumer whose name follows `after`. This is fast when consumers acknowledge in the
+    /// order of their names: if `a` has just acknowledged the record, `b` still needs it, so the first check ends the
+    /// search.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,
@@ -115,8 +115,8 @@ impl Consumers {
         })
     }
 
-    /// Returns whether any consumer has ended the stored record at `offset`. A consumer that skipped the record,
-    /// because it was created at or moved to a later offset, does not count.
+    /// Returns whether any consumer has ended the stored record at `offset`. A consumer that was created at a later
+    /// offset, or moved there, has only skipped the record and does not count.
     pub(crate) fn any_has_ended(
         &self,
         topics: &Topics,

@@ -58,8 +58,9 @@ impl Consumers {
     }
 
     /// Applies a node's request for messages. `is_kept` is true if the stream keeps a message only while a consumer
-    /// needs it. In that case, a consumer without acknowledgements holds on to each delivered message until the node
-    /// has sent it, so that the stream does not delete it first.
+    /// needs it. A consumer without acknowledgements would stop needing a message at its delivery, and the stream could
+    /// delete the message before the node has sent it. So with `is_kept`, such a consumer keeps each delivered message
+    /// until it is sent.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,
@@ -131,7 +132,8 @@ impl Consumers {
         self.edit(key, env, |consumer, context| consumer.restart(offset, context));
     }
 
-    /// Returns the NATS consumers that were unused for too long, but no more of them than one log entry may delete.
+    /// Returns the NATS consumers that were unused for too long. The list is capped at the number of consumers that one
+    /// log entry is allowed to delete.
     pub(crate) fn expired_consumers(&self, now: Now) -> Vec<Key> {
         let most = if FormatRules::for_format(now.format).has_receipts() {
             now.format.expiries_per_entry()
@@ -146,7 +148,7 @@ impl Consumers {
         due.take(most).map(|(_, key)| key.clone()).collect()
     }
 
-    /// Returns whether `filters` may overlap with the filters of another NATS consumer of the same stream.
+    /// Returns whether `filters` could match some of the same subjects as another NATS consumer of this stream.
     pub(crate) fn filters_may_overlap(&self, key: &Key, filters: &[Pattern]) -> bool {
         let own = PatternSet::from_patterns(filters);
         let others = self.filters[Kind::Nats as usize]

@@ -75,7 +75,7 @@ impl Consumers {
 
 impl Consumer {
     /// Returns the arguments `(parts, end)` for [`Topics::index_lanes`], or `None` if the group has no lanes. `parts`
-    /// is the number of key parts in a lane's name, and `end` is the offset up to which the topic is indexed.
+    /// is the number of key parts in a lane's name. The topic's lane index covers the offsets below `end`.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.backlog.lane_index()
     }
@@ -104,7 +104,8 @@ impl Consumer {
             ..Observers::default()
         };
         group.active_ms = 0;
-        // Encode the group by the rules of log format 5, because the receiving cluster may still use that format.
+        // Encode the group in log format 5, because the receiving cluster might not have switched to a newer format
+        // yet.
         group.switch_format(FormatRules::Format5);
         group.encode_without_jobs(RESTORE_FORMAT)
     }

@@ -18,7 +18,7 @@ use crate::{
     sorted::{adjust_count, reindex},
 };
 
-/// The values under which the [`ConsumerIndexes`] indexes one consumer.
+/// One consumer's entries in the [`ConsumerIndexes`].
 #[derive(Clone, Copy, Default)]
 pub(super) struct ConsumerIndexRow {
     load: SharedLimitUsage,
@@ -34,7 +34,8 @@ pub(super) struct ConsumerIndexRow {
     lane_wake_ms: Option<u64>,
 }
 
-/// The position in `ConsumerIndexes::sets` of the set of NATS push consumers. The next constants name the other sets.
+/// The index of the set of NATS push consumers in the array `ConsumerIndexes::sets`. The following constants are the
+/// indexes of the other sets.
 pub(super) const PUSH_CONSUMER_SET: usize = 0;
 /// The groups that have members.
 pub(super) const WITH_MEMBERS: usize = 1;
@@ -51,7 +52,7 @@ pub(super) const WITH_LANES: usize = 5;
 pub(super) struct ConsumerIndexes {
     pub loads: TotalLimitUsage,
     pub bytes: u64,
-    /// The time at which each unused consumer is deleted.
+    /// `(deletion time, consumer)` for each consumer that is deleted if it stays unused.
     pub expiries: BTreeSet<(u64, Key)>,
     /// The time of each group's next dispatch.
     pub wakes: BTreeSet<(u64, Key)>,
@@ -67,7 +68,7 @@ pub(super) struct ConsumerIndexes {
     pub changed_pins: BTreeSet<Arc<str>>,
     /// `(due time, consumer)` for each consumer that must resume sorting jobs into lanes, or recounting its lanes.
     pub lane_wakes: BTreeSet<(u64, Key)>,
-    /// The topics that may have an unused lane index, because a consumer stopped using it in the current entry.
+    /// The topics where a consumer stopped using a lane index in the current entry. That index could now be unused.
     pub changed_parts: BTreeSet<Arc<str>>,
 }
 

@@ -27,14 +27,15 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The budget for delivering jobs at the end of one entry, in visited records. Each group also costs [`DISPATCH_COST_PER_GROUP`].
-/// Groups that do not fit into the budget stay due, and the leader appends further entries to serve them.
+/// The work budget for delivering jobs at the end of one entry, measured in visited records. Each group also costs
+/// [`DISPATCH_COST_PER_GROUP`]. When the budget runs out, the remaining groups stay due, and the leader appends further
+/// entries to serve them.
 const DISPATCH_BUDGET: u64 = 32_768;
 const DISPATCH_COST_PER_GROUP: u64 = 8;
 
 impl Consumers {
-    /// Applies `action` to a group. Returns `(outcome, offset)`. The offset is set if the action is a worker's answer
-    /// that ends a job, and identifies that job.
+    /// Applies `action` to a group. Returns `(outcome, offset)`. If the action is a worker's answer that ends a job,
+    /// `offset` is that job's offset. Otherwise it is `None`.
     pub(crate) fn apply_work_action(
         &mut self,
         origin: Origin,
@@ -200,9 +201,9 @@ impl Consumers {
         }
     }
 
-    /// Handles a worker's request to extend the deadline of a cancelled job. The deadline is extended, because the
-    /// handler still runs, and the job must keep its key and its unique name meanwhile. Before log format 6, the
-    /// request extends only the deadlines of the jobs that the worker received later.
+    /// Handles a worker's request to extend the deadline of a cancelled job. The deadline is extended, because the job
+    /// must keep its key and its unique name while its handler is still running. Before log format 6, the cancelled
+    /// job's own deadline stays unchanged, and only the jobs that the worker received after it are extended.
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self
             .get(key)
@@ -219,10 +220,10 @@ impl Consumers {
         }
     }
 
-    /// Gives a member more time for its other jobs when it answers a delivery that has already timed out.
+    /// Extends the deadlines of a member's other jobs when it answers a delivery that has already timed out.
     ///
-    /// Such a member is still working through expired deliveries, and the redeliveries wait behind them in its buffer.
-    /// If the redeliveries timed out as well, the member would never catch up.
+    /// A late answer shows that the member is still working through timed-out deliveries. Their redeliveries wait
+    /// behind them in the member's buffer. If the redeliveries timed out as well, the member would never catch up.
     fn extend_after_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending().get(&receipt.offset)?.holder;
@@ -302,8 +303,8 @@ impl Consumers {
         self.wake_quiet_ledgers(record, env.topics);
     }
 
-    /// Resumes the ledgers (counts of ended jobs) that were idle, if `record` matches their consumer's filter. The
-    /// cursor of each such ledger moves to `record`. Call this before the record is stored.
+    /// Resumes counting in each quiet (idle) ledger whose consumer's filter matches `record`, and moves the ledger's
+    /// cursor to `record`. A ledger counts a consumer's ended jobs. Call this before the record is stored.
     fn wake_quiet_ledgers(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {

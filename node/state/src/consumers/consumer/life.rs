@@ -1,8 +1,9 @@
-//! Carries out the transitions of jobs. No rule can change a pending job in another way.
+//! Carries out the transitions of jobs. The rules can change a pending job only through this file.
 //!
 //! Holders, locks, lanes, ledger, history and meter each track something about a job. If every rule updated these parts
-//! itself, a rule could easily miss a part. So a rule only names a [`Transition`], and [`Consumer::apply_transition`] tells all parts. A
-//! new part that tracks jobs needs one line in that function. Only the bulk changes at the end of this file bypass it.
+//! itself, it would be easy to miss a part. So a rule only names a [`Transition`], and [`Consumer::apply_transition`]
+//! updates all parts. A new part that tracks jobs needs one line in that function. Only the bulk changes at the end of
+//! this file bypass that function.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -100,8 +101,8 @@ impl Consumer {
         let transition = self.delivery_transition(offset, holder, context.now_ms);
         self.notify_observers(offset, transition, context);
         let terms = context.source.delivery_terms(offset, None);
-        // After `order: key` was turned off, a redelivered job must not lock its key again. The job may already have
-        // given up that lock, and a later job may hold it by now.
+        // After `order: key` is turned off, a redelivered job must not lock its key again. The job could have released
+        // that lock already, and a later job could be holding it now.
         let may_lock = self.definition.by_key()
             || !self.format_rules.unlocks_sleepers()
             || !self.pending.contains_key(&offset);
@@ -139,8 +140,8 @@ impl Consumer {
         self.begin_attempt(offset, (0, DeliveryTerms::NONE), delivered, (now_ms, 0))
     }
 
-    /// Makes a redriven job pending again, and resets its attempts. `copy` is the offset of its dead letter, which is
-    /// delivered instead if the original record is deleted.
+    /// Makes a redriven job pending again, and resets its attempts. `copy` is the offset of the job's dead letter. If
+    /// the original record is deleted, the dead letter is delivered in its place.
     pub(crate) fn requeue(&mut self, offset: u64, copy: Option<u64>, context: &Context<'_>) {
         let terms = context.source.delivery_terms(offset, copy);
         if terms.priority != 0 && !self.backlog.has_priorities() {
@@ -178,9 +179,9 @@ impl Consumer {
 
     /// Locks the keys of all pending jobs when `order: key` is turned on.
     ///
-    /// No job is taken from its worker. So a job may be running although an older job of its key is pending. All
-    /// running jobs of that key then continue *out of turn*. When the last of them stops, the key's oldest pending job
-    /// gets the lock.
+    /// Running jobs are not interrupted, so a job can be running while an older job with the same key is still pending.
+    /// In that case, all running jobs with that key continue *out of turn*, without the lock. When the last of them
+    /// stops, the lock goes to the key's oldest pending job.
     pub(crate) fn lock_all_keys(&mut self, context: &Context<'_>) {
         let offsets: Vec<_> = self.pending.keys().copied().collect();
         let mut contested = BTreeSet::new();
@@ -208,7 +209,8 @@ impl Consumer {
         }
     }
 
-    /// Makes a sleeping job give up the lock of its key, or its wait for that lock.
+    /// Releases the key lock that a sleeping job holds. If the job is only waiting for the lock, removes the job from
+    /// the lock's queue.
     pub(crate) fn unlock_sleeper(&mut self, offset: u64, context: &Context<'_>) {
         let key = self.pending[&offset].key.clone();
         self.apply_transition(offset, Transition::Unlocked, context);
@@ -216,8 +218,8 @@ impl Consumer {
         self.make_deliverable(next, context);
     }
 
-    /// Locks the key of a job that is already pending. If another job has the lock, queues this job for the lock and returns
-    /// the key as the error.
+    /// Locks the key of a job that is already pending. If another job holds the lock, adds this job to the lock's queue
+    /// and returns `Err(key)`.
     fn lock_key_of_job<'a>(&mut self, offset: u64, source: RecordSource<'a>) -> Result<(), &'a Arc<str>> {
         let unlocked = self.pending.get(&offset).filter(|job| job.key.is_none());
         let Some(key) = unlocked.and_then(|job| source.record_key(offset, job.copy)) else {
@@ -253,7 +255,8 @@ impl Consumer {
         }
     }
 
-    /// Counts the end of a job in the meter and the ledger. [`Self::apply_transition`] already does so for pending jobs.
+    /// Counts the end of a job in the meter and the ledger. For a pending job, [`Self::apply_transition`] already
+    /// counts the end.
     pub(crate) fn count_end(&mut self, offset: u64, state: JobState) {
         if state == JobState::Done {
             self.observers.meter.count_done();
@@ -280,7 +283,7 @@ impl Consumer {
         })
     }
 
-    /// Queues `report`, from which a job's card is updated later. Does nothing unless the consumer's queue keeps cards.
+    /// Queues `report`, which is later applied to the job's card. Does nothing unless the consumer's queue keeps cards.
     pub(crate) fn report_to_cards(&mut self, report: CardReport, context: &Context<'_>) {
         if context.has_cards {
             self.reports.push(report);
@@ -411,9 +414,9 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job that has lost its worker needs its own timer. Two kinds of job do: an isolated
-    /// job, and a job that runs without its key's lock. The deadlines of all other jobs are checked whenever jobs are
-    /// chosen for delivery.
+    /// Returns whether a running job that has lost its worker needs its own timer. An isolated job needs a timer, and
+    /// so does a job that runs without its key's lock. Other jobs need none, because their deadlines are checked
+    /// whenever jobs are chosen for delivery.
     fn needs_own_timer(&self, offset: u64, job: &PendingJob) -> bool {
         let is_isolated = job.is_isolated()
             && !self.pending.is_exhausted(job)
@@ -427,8 +430,8 @@ impl Consumer {
     /// Replaces the definition.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
         if !self.format_rules.has_receipts() {
-            // Move the backlog's cursor back to the last delivery, because the new filters may match records that the
-            // old ones skipped.
+            // Move the backlog's cursor back to just after the last delivery, because the new filters can match records
+            // that the old filters skipped.
             self.backlog.move_to(self.progress.delivered.1 + 1);
         }
         let offsets: Vec<_> = self
@@ -518,8 +521,8 @@ impl Consumer {
         }
     }
 
-    /// Cleans up after a change of the consumer. `consumers` is the number of consumers in the cluster, which share one
-    /// memory budget for their observers.
+    /// Cleans up after a change to the consumer. `consumers` is the number of consumers in the cluster. It is needed
+    /// because the observers of all consumers share one memory budget.
     pub(crate) fn clean_up_after_change(&mut self, consumers: usize) {
         self.backlog.flush_lanes();
         let found = self.backlog.take_found_count();

@@ -1,13 +1,14 @@
 //! The *backlog*: the jobs of a consumer that have not had their first delivery.
 //!
-//! A backlog can have a hundred million jobs, so it stores nothing per job. The *search* is a cursor that moves through the
-//! topic. The backlog consists of the records from that cursor on, and of the records that the search has *passed* without
-//! delivering them, for one of two reasons:
+//! A backlog can have a hundred million jobs, so it stores nothing per job. Instead it has a cursor that moves through
+//! the topic, called the *search*. The backlog consists of all records from that cursor on, plus the records that the
+//! cursor has *passed* (skipped) without delivering them. The cursor passes a record for one of two reasons:
 //!
-//! - Their key is locked. The lock notes where the key's records begin (`order.rs`).
-//! - The consumer has lanes, limits or priorities. Each lane notes where its records begin (`sorting.rs`).
+//! - The record's key is locked. The lock stores the offset of the key's first undelivered record (`order.rs`).
+//! - The consumer has lanes, limits or priorities. Each lane stores the offset of its first undelivered record
+//!   (`sorting.rs`).
 //!
-//! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
+//! `plan.rs` finds the next jobs of a consumer without lanes, and `picking.rs` those of a consumer with lanes.
 
 mod ahead;
 mod blocked;
@@ -63,23 +64,24 @@ pub(crate) struct Backlog {
     newest_below: u64,
     /// The search for the next new record begins at this offset.
     next: u64,
-    /// Whether a group with a filter is waiting for a matching record. While it waits, its cursor counts as being at
-    /// the end of the topic, so records that do not match cost the group nothing.
+    /// Whether a group with a filter is waiting for a matching record. While this is set, the cursor is treated as
+    /// being at the end of the topic. So storing a record that does not match needs no update of this group.
     is_idle: bool,
-    /// The jobs that were cancelled before their first delivery. An offset may stay here for a while after the consumer has
-    /// skipped it.
+    /// The offsets of the jobs that were cancelled before their first delivery. An offset can stay in this set for a
+    /// while after the consumer has skipped the job.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that run at the same time as other jobs of their key, because they started before `order: key` was set.
-    /// These jobs are in the wait queue of their key's lock. The lock has no owner until the last of them stops.
+    /// The jobs that run concurrently with other jobs of the same key, because they started before `order: key` was
+    /// set. These jobs are listed in the wait queue of their key's lock. The lock has no owner until the last of them
+    /// stops.
     out_of_turn: BTreeSet<u64>,
     /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: LaneOverrides,
     skips: SkippedRanges,
-    /// How many jobs the search (the cursor in the topic) has reached since the last `take_found_count`. After each change of
-    /// the consumer, the ledger adds this number to its total of jobs.
+    /// How many jobs the cursor has reached since the last `take_found_count`. After each change to the consumer, the
+    /// ledger adds this number to its total of jobs.
     found: i64,
 }
 
@@ -171,14 +173,14 @@ impl Backlog {
         self.next = self.next.max(offset);
     }
 
-    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the cursor jump forward,
-    /// because it has to visit every record to find where each key's or lane's jobs begin.
+    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the cursor jump forward: the
+    /// cursor must visit every record to find the first job of each key or lane.
     pub(crate) fn uses_locks_or_lanes(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns the offset to which the cursor may jump after a node has found no new job below `offset`. The jump stops
-    /// at the first cancelled job. With key locks or lanes, the cursor may not jump at all.
+    /// Returns how far the cursor can jump, given that a node has found no new job below `offset`. The jump stops at
+    /// the first cancelled job. With key locks or lanes, the cursor must not jump, so this returns its current offset.
     pub(crate) fn max_skip_offset(&self, offset: u64) -> u64 {
         if self.uses_locks_or_lanes() {
             return self.next;
@@ -222,9 +224,9 @@ impl Backlog {
         self.is_idle
     }
 
-    /// Marks the backlog as idle if only a new matching record can create work. All of these must hold: the caller has
-    /// found no work (`has_nothing_to_do`), the consumer has a filter but no locks or lanes, and the search is at the
-    /// topic's end.
+    /// Marks the backlog as idle if only a new matching record can create work. That requires all of the following: the
+    /// caller found no work (`has_nothing_to_do`), the consumer has a filter, it has no locks or lanes, and the cursor
+    /// is at the topic's end.
     pub(crate) fn mark_idle_if(&mut self, has_nothing_to_do: bool, source: RecordSource<'_>) {
         self.is_idle = has_nothing_to_do
             && !self.definition.filters.is_empty()
@@ -257,8 +259,8 @@ impl Backlog {
             && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped and that no lock blocks any more.
-    /// Such a job waits in a lane or has an unlocked key. Returns `None` if there are no such jobs.
+    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped but that are not blocked by a
+    /// lock. These jobs either wait in a lane, or their key has been unlocked. Returns `None` if there are none.
     pub(crate) fn first_unblocked_offset(&self) -> Option<u64> {
         self.locks
             .first_ready()

@@ -1,14 +1,14 @@
-//! The holders that take records in one dispatch, in the order of their turns.
+//! The holders that can receive records in one dispatch, in round-robin order.
 //!
-//! A group may have a thousand idle members and one record. So a dispatch does not list all members first, but looks up
-//! each member when its turn comes.
+//! A group can have a thousand idle members and only one record to deliver. So a dispatch does not list all members up
+//! front, but looks up each member when its turn comes.
 
 use std::collections::VecDeque;
 
 use super::holders::{Holder, Holders};
 
-/// A round-robin queue of `(holder number, free capacity)`. The holders in `next` come first, then the members that are
-/// not looked up yet, then those in `served`.
+/// A round-robin queue of `(holder number, free capacity)`. The order is: the holders in `next`, then the members that
+/// have not been looked up yet, then the holders in `served`.
 #[derive(Default)]
 pub(crate) struct FreeHolders {
     next: VecDeque<(u64, u64)>,
@@ -53,8 +53,8 @@ impl FreeHolders {
         self.next.is_empty() && self.unseen == 0 && self.served.is_empty()
     }
 
-    /// Chooses the holder for the next job, and returns its number. `last`, the job's previous holder, is chosen only
-    /// if no other holder can take the job.
+    /// Chooses the holder for the next job, and returns its number. `last` is the job's previous holder. It is chosen
+    /// only if no other holder can take the job.
     pub(crate) fn choose_holder(
         &mut self,
         holders: &Holders,
@@ -75,7 +75,8 @@ impl FreeHolders {
             .is_some()
     }
 
-    /// Returns the index in `next` of the first holder for which `fits` is true. Extends `next` as needed.
+    /// Returns the index in `next` of the first holder that satisfies `fits`. Looks up more holders and appends them to
+    /// `next` as needed.
     fn find(&mut self, holders: &Holders, fits: impl Fn(u64) -> bool) -> Option<usize> {
         let mut found = self.next.iter().position(|(number, _)| fits(*number));
         while found.is_none() {

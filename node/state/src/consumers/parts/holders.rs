@@ -1,9 +1,9 @@
 //! The holders of a group, and the deadlines of their records. A holder is *silent* from a timeout until its next
 //! answer.
 //!
-//! A record must not time out only because it waits in a worker's buffer. So a record never times out before the records that
-//! its holder received earlier. An answer can then extend all later deadlines with one write, and a holder's oldest record is
-//! always the next to time out.
+//! A record must not time out just because it is waiting in a worker's buffer. So a record never times out before the
+//! records that its holder received earlier. This rule has two benefits: an answer can extend all later deadlines with
+//! one write, and a holder's oldest record is always the next to time out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,8 @@ pub const MAX_MEMBERS: usize = 1_024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub token: u64,
-    /// The node that serves a member. `None` for a pull, which gets records once and is removed when it holds none.
+    /// For a member, the node that it is connected to. `None` for a pull. A pull receives records only once, and is
+    /// removed when it holds none.
     pub node: Option<Arc<str>>,
     pub(crate) address: Option<Arc<str>>,
     /// The details that a queue's worker has reported, such as its name and version. Stored from log format 5 on.
@@ -41,13 +42,13 @@ pub struct Holder {
     pub joined_ms: u64,
     /// The maximum number of records held at once. From log format 4 on, a drain sets this to 0.
     pub(crate) max_in_flight: u64,
-    /// How many more records the holder may receive.
+    /// How many more records the holder is allowed to receive.
     pub(crate) remaining: u64,
     pub(crate) received: u64,
     /// Whether the worker extends the deadlines of its records while it runs them, see [`Joiner::extends`].
     pub extends: bool,
-    /// Whether the holder has an isolated job (one that has crashed workers and must run alone), and so may take no
-    /// other job.
+    /// Whether the holder is running an isolated job: a job that has crashed workers and must run alone. While this is
+    /// set, the holder receives no other job.
     pub(crate) is_alone: bool,
     /// The time of the holder's first timeout since its last answer. While this is set, the holder counts as *silent*.
     pub(crate) silent_since_ms: Option<u64>,
@@ -56,7 +57,7 @@ pub struct Holder {
     /// The value of `SkippedRanges::last_number` when the holder joined. A skip is a range of records that were deleted before
     /// their delivery. The holder is told only about skips with a higher number.
     pub skips_before: u64,
-    /// The records, by the number of their delivery.
+    /// The records that the holder currently holds, by delivery number.
     pub(crate) held: BTreeMap<u64, HeldJob>,
 }
 
@@ -76,8 +77,8 @@ pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// The members that have not answered since one of their records timed out. `ready` lists the other members that
-    /// can take records, and `ready_room` is the total free capacity of those in `ready`.
+    /// The members that have not answered since one of their records timed out. `ready` lists the members that are not
+    /// silent and have free capacity. `ready_room` is the total free capacity of the members in `ready`.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
@@ -143,12 +144,12 @@ impl Holder {
         }
     }
 
-    /// Returns `(count of the holder's ended deliveries, delivery number of its most recent timeout)`.
+    /// Returns `(number of this holder's deliveries that have ended, delivery number of its most recent timeout)`.
     pub fn ended_delivery_stats(&self) -> (u64, u64) {
         (self.received - self.held.len() as u64, self.last_timed_out)
     }
 
-    /// Returns whether the holder answers, and wants further jobs.
+    /// Returns whether the holder is not silent and is still allowed to receive jobs.
     pub fn is_responsive(&self) -> bool {
         !self.is_silent() && self.remaining > 0
     }
@@ -232,7 +233,7 @@ impl Holders {
         self.round_robin(&self.ready, after)
     }
 
-    /// Returns how many members are [`Self::ready_members`], and how many records they can take.
+    /// Returns the number of [`Self::ready_members`], and their total free capacity.
     pub(crate) fn ready_totals(&self) -> (usize, u64) {
         (self.ready.len(), self.ready_room)
     }
@@ -340,8 +341,8 @@ impl Holders {
         self.update_readiness(number, before, after);
     }
 
-    /// Updates the holder of `job` before `transition` is applied. A worker's answer extends the deadlines of this job
-    /// and the holder's later jobs to `renewed_ms`.
+    /// Updates the holder of `job` before `transition` is applied. If the transition is a worker's answer, extends two
+    /// sets of deadlines to `renewed_ms`: this job's, and those of the jobs that the holder received after it.
     pub(crate) fn record_transition(
         &mut self,
         transition: Transition<'_>,
@@ -355,8 +356,8 @@ impl Holders {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = job.delivery;
             }),
-            // The job never reached the worker, so give the delivery back to the holder's `remaining`. A holder whose
-            // `max_in_flight` is 0 is drained, and gets nothing back.
+            // The job never reached the worker, so add 1 back to the holder's `remaining`. A drained holder
+            // (`max_in_flight` is 0) is the exception: its `remaining` stays unchanged.
             Transition::Unsent => self.edit(job.holder, |holder| {
                 holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
             }),
@@ -374,8 +375,8 @@ impl Holders {
         self.last_served = job.holder;
     }
 
-    /// Stops giving jobs to a member. If `for_good` is false, the member can still get a replacement for each job that
-    /// it returns unsent.
+    /// Stops delivering jobs to a member. If `for_good` is false, each of its jobs that is returned unsent still allows
+    /// one replacement delivery.
     pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
         self.edit(number, |member| {
             member.remaining = 0;
@@ -421,8 +422,8 @@ impl Holders {
         due_ms
     }
 
-    /// Notes that a holder has answered `delivery`. Extends the deadlines of that delivery and all later ones to at
-    /// least `due_ms`.
+    /// Records that a holder has answered `delivery`. Extends the deadlines of that delivery and all later deliveries
+    /// to at least `due_ms`.
     pub(crate) fn record_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
         self.edit(number, |holder| {
             holder.silent_since_ms = None;

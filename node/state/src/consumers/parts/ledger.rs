@@ -1,15 +1,17 @@
-//! Counts the jobs of a consumer by their states, so that no job disappears uncounted. The *search* is the position
-//! from which the consumer looks for new jobs. The ledger's own *cursor* is at the search, or ahead of it at the next
-//! record that matches the filter. A *gap* is a range of deleted offsets.
+//! Counts the jobs of a consumer by their states, so that no job disappears uncounted.
 //!
-//! Deleting records does not visit idle consumers, so the ledger must infer which jobs were deleted. It knows the total
-//! number of the consumer's jobs. The jobs that are in no known state must have been deleted, and are called *gone*.
-//! The topic counts its lost records, which gives an upper bound for the lost jobs. Gone jobs count as lost up to that
-//! bound, and as cancelled beyond it. For example, if 10 jobs are gone and the topic has lost 7 records, 7 jobs count
-//! as lost and 3 as cancelled.
+//! The *search* is the consumer's position in the topic: new jobs are looked for from there on. The ledger has its own
+//! *cursor*. It is either at the search, or ahead of it at the next record that matches the filter. A *gap* is a range
+//! of deleted offsets.
 //!
-//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::classify_deleted_jobs`], or if
-//! the consumer's filter would have skipped some deleted records.
+//! Idle consumers are not updated when records are deleted, so the ledger must infer which jobs were deleted. It stores
+//! the total number of the consumer's jobs. The jobs that are in no known state must have been deleted, and are called
+//! *gone*. The topic counts its lost records, which is an upper bound for the lost jobs. Gone jobs count as lost up to
+//! that bound, and as cancelled beyond it. For example, if 10 jobs are gone and the topic has lost 7 records, 7 jobs
+//! count as lost and 3 as cancelled.
+//!
+//! The result is exact, except in two cases: both losses and cancellations happen between two calls of
+//! [`Ledger::classify_deleted_jobs`], or the consumer's filter would have skipped some of the deleted records.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -42,8 +44,8 @@ pub(crate) struct Ledger {
     /// The offset of the ledger's own cursor. No record between the consumer's position in the topic and this offset
     /// matches the filter.
     cursor: u64,
-    /// Whether no record ahead matches the filter. The cursor then counts as being at the topic's end until a match
-    /// arrives.
+    /// Set if no record after the cursor matches the filter. The cursor is then treated as being at the topic's end,
+    /// until a matching record arrives.
     is_quiet: bool,
     done: u64,
     cancelled: u64,
@@ -53,19 +55,19 @@ pub(crate) struct Ledger {
     dead: u64,
     /// The value of [`Topic::lost_and_cancelled`] when deleted jobs were last added to this ledger's counters.
     seen: (u64, u64),
-    /// The offset at which the consumer began to read the topic.
+    /// The offset where the consumer began to read the topic.
     first: u64,
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: PagedMap<u64, u64>,
-    /// A baseline for counting lost dead letters: how many records the dead-letter topic had already lost when `dead`
-    /// last rose from 0. Those losses happened before any letter that is open now was stored, so they are subtracted.
+    /// How many records the dead-letter topic had already lost when `dead` last rose from 0. This baseline is
+    /// subtracted when counting lost dead letters, because those losses predate every dead letter that is open now.
     letters_lost_before: u64,
     /// The most recent offset ranges whose jobs were deleted before the cursor reached them. Each item has the form
     /// `((first, last), is_lost)`. If `is_lost` is false, the jobs count as cancelled.
     missed: VecDeque<((u64, u64), bool)>,
-    /// The start of the offset range that had no gaps when the ledger began to count. If the consumer has no filter,
-    /// every offset that is now missing from this range was one of its jobs.
+    /// When the ledger began to count, no offset from here on was deleted yet. So for a consumer without a filter,
+    /// every offset from here on that is missing now was one of its jobs.
     whole_from: u64,
 
     /// Collects the effects of the current change to the consumer, until `take_change_effects` removes them.
@@ -79,7 +81,7 @@ pub(crate) struct ChangeEffects {
     pub ends: Vec<(u64, JobState, u64)>,
     /// The offsets of the dead letters that were redriven or dropped, and that no job needs any more.
     pub letters: Vec<u64>,
-    /// Whether the consumer may need different records now, because it was moved or its filter has changed.
+    /// Set if the consumer was moved or its filter has changed. The set of records that it needs can then be different.
     pub has_other_needs: bool,
 }
 
@@ -109,7 +111,8 @@ fn count_deleted(topic: &Topic, first: u64, end: u64) -> i64 {
     (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
 }
 
-/// Returns the gap before each stored record among `offsets`, and then the gap after the last record. A gap may be empty.
+/// Returns the ranges of deleted offsets within `offsets`: one range before each stored record, and one after the last
+/// stored record. A range can be empty.
 fn deleted_ranges(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = offsets.end.min(topic.high_watermark + 1);
     let stored = topic.records_from(offsets.start).map(|(offset, _)| offset);
@@ -192,14 +195,14 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job as lost because the consumer reached its limit of remembered jobs. The job's end is not reported to
-    /// the topic, so the topic keeps the job's record.
+    /// Counts a job as lost because the consumer had to forget it: the consumer has reached its limit of remembered
+    /// jobs. The topic is not told that the job ended, so it keeps the job's record.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
 
-    /// Undoes counting a message as done. A message that needs no acknowledgement is counted as soon as it is
-    /// delivered.
+    /// Subtracts one message from the done count. A message that needs no acknowledgement is counted as done as soon as
+    /// it is delivered; this function reverses that.
     pub(crate) fn uncount_done(&mut self) {
         if self.done > 0 {
             self.done -= 1;
@@ -231,9 +234,9 @@ impl Ledger {
         self.letters = PagedMap::default();
     }
 
-    /// Notes that the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead letter, or `None`
-    /// if the letter is deleted. Letters up to the offset `inherited` predate the consumer, and were never counted as
-    /// dead.
+    /// Records that the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead letter, or
+    /// `None` if the dead letter is deleted. Dead letters up to the offset `inherited` are older than the consumer and
+    /// were never counted in `dead`, so they do not decrement it.
     pub(crate) fn count_redriven_or_dropped(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
         if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
             self.dead -= 1;
@@ -258,7 +261,7 @@ impl Ledger {
         }
     }
 
-    /// Notes that no job needs these dead letters any more.
+    /// Records that no job needs these dead letters any more, by adding them to the current change's effects.
     pub(crate) fn release_letters(&mut self, letters: impl IntoIterator<Item = u64>) {
         self.news.letters.extend(letters);
     }
@@ -302,8 +305,9 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // Any gone jobs beyond `lost + cancelled` were deleted because other consumers had finished those records. If
-        // this consumer has no filter, those records were its jobs too, so they count as lost.
+        // If there are more gone jobs than `lost + cancelled`, the rest were deleted because other consumers had
+        // finished those records. Without a filter, those records were also this consumer's jobs, so count them as
+        // lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -344,10 +348,11 @@ impl Ledger {
         }
     }
 
-    /// Advances the ledger's cursor to the position where the consumer searches for new jobs. With a filter, the cursor
-    /// continues to the next matching record. The reason is that the ledger cannot test a deleted record against the
-    /// filter. So every record that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did
-    /// not match.
+    /// Advances the ledger's cursor to the consumer's search position. With a filter, advances it further to the next
+    /// matching record.
+    ///
+    /// Looking ahead keeps the counts accurate. The ledger cannot test a deleted record against the filter. So every
+    /// record that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did not match.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: RecordSource<'_>) {
         if self.is_quiet {
             return;
@@ -367,8 +372,8 @@ impl Ledger {
         if cursor > old || is_quiet {
             let missed = count_deleted(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
-            // For a NATS consumer, remember the skipped ranges only if the topic has lost records. Otherwise the ranges
-            // are of no interest: a watcher of a key-value bucket constantly skips replaced records.
+            // For a NATS consumer, remember the skipped ranges only if the topic has lost records. Without losses,
+            // skipping is normal: for example, a watcher of a key-value bucket constantly skips replaced records.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
                 self.record_deleted_ranges(old..cursor, topic);
@@ -396,8 +401,8 @@ impl Ledger {
     }
 
     /// Returns `(offsets, state)` for the jobs that were deleted before their delivery, from the offset `first` on.
-    /// Also yields an empty range for each stored record visited, so that the caller can bound its work. The consumer
-    /// must have no filter.
+    /// Also yields an empty range for each stored record that it visits, so that the caller can count the items to
+    /// limit its work. Call this only for a consumer without a filter.
     pub(crate) fn missed_job_ranges<'a>(
         &'a self,
         first: u64,

@@ -9,7 +9,8 @@ use crate::Topic;
 /// A cache of a lane's next offsets. It affects no result, so it is not saved, and any two caches compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadAhead {
-    /// The start of the cached range. From here to its last element, `offsets` lists every record of the lane.
+    /// The start of the cached range. `offsets` lists every record of the lane from this offset up to the last cached
+    /// offset.
     from: u64,
     /// The cached offsets in rising order, padded with zeros.
     offsets: [u64; 7],

@@ -1,8 +1,8 @@
-//! Estimates how many jobs of the backlog are blocked by a given set of locked keys. No decision of `apply` depends on
-//! this.
+//! Estimates how many jobs of the backlog are blocked by a given set of locked keys. The estimate does not affect any
+//! decision of `apply`.
 //!
-//! There can be millions of locks, so the estimate samples only the keys of the oldest, the next and the newest waiting
-//! records. It is exact if the backlog is short or has few keys.
+//! There can be millions of locks, so the estimate looks only at the keys of a sample: the oldest, the next and the
+//! newest waiting records. The result is exact if the backlog is short or has few keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,9 +58,9 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLE_SIZE / 4 {
-            // Extrapolating from the samples can give too few blocked records, because the newest records are blocked
-            // less often than the rest. So use a second lower bound: the records before the oldest unblocked record in
-            // the samples all count as blocked.
+            // Extrapolating from the samples can underestimate, because the newest records are blocked less often than
+            // the rest. So also compute a second lower bound: treat every record before the oldest unblocked sample as
+            // blocked.
             let newer = others
                 .first()
                 .map_or(0, |oldest| source.topic.count(*oldest..end));

@@ -9,9 +9,9 @@ use crate::{
 /// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `recount_lanes`
 /// runs.
 const MOST_COUNTED_LANES: usize = 8_192;
-/// Maximum number of records to inspect when counting a backlog. Records must be inspected if some are not waiting
-/// jobs, which happens with a filter or after the setting `lanes` was lowered. Beyond this limit, a deleted job may
-/// count as waiting until its lane advances to that job.
+/// Maximum number of records to inspect when counting a backlog. Inspection is needed when not every record in a lane
+/// is a waiting job: with a filter, or after the setting `lanes` was lowered. Above this limit, the count is
+/// approximate: a deleted job can count as waiting until its lane reaches it.
 pub(super) const MAX_INSPECTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
@@ -119,7 +119,8 @@ impl Backlog {
         (source.topic.count(from..self.next) <= MAX_INSPECTED_RECORDS).then(|| jobs.count() as u64)
     }
 
-    /// Returns whether deleted jobs may still count as waiting, because an exact count would visit too many records.
+    /// Returns whether the count of waiting jobs can include deleted jobs. That is the case when an exact count would
+    /// visit too many records.
     pub(crate) fn may_count_deleted_jobs(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
             let is_plain = lanes.sorting.again_from.is_none() && self.all_records_are_jobs();

@@ -12,7 +12,7 @@ use crate::table::{PRIORITIES, rank_of};
 /// The backlog of one priority in one lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cursor {
-    /// The offset at which the lane's undelivered jobs of this priority begin. Meaningless while `jobs` is 0.
+    /// The lane's undelivered jobs of this priority begin at this offset. Meaningless while `jobs` is 0.
     pub from: u64,
     /// The number of undelivered jobs. After a deletion this count is too high for a while, but it is never too low.
     pub jobs: u64,

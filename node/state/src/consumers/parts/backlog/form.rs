@@ -296,8 +296,8 @@ impl Backlog {
         self.format_rules == format_rules && self.definition == *definition
     }
 
-    /// Checks the lanes' indexes and counters: returns whether encoding and decoding the lanes rebuilds the same
-    /// values.
+    /// Returns whether the lanes' indexes and counters are consistent. Checks this by encoding and decoding the lanes,
+    /// which rebuilds those values, and comparing the result.
     pub(crate) fn lanes_agree(&self, jobs: &PendingJobs) -> bool {
         if self.lanes.is_none() {
             let is_in_lane = |job: &PendingJob| job.lane > 0 || job.place == PendingPlace::Due;

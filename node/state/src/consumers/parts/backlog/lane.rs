@@ -1,5 +1,5 @@
-//! The state of one lane: where its backlog begins, how many jobs it runs, and what its limits allow. Lanes deliver in
-//! *turns*, which are times on a virtual clock (`rotation.rs`).
+//! The state of one lane: the start of its backlog, its number of running jobs, and its limits. Lanes deliver in
+//! *turns*. A turn is a time on a virtual clock (see `rotation.rs`).
 
 use std::{
     cmp::Reverse,
@@ -26,17 +26,17 @@ pub(super) struct Lane {
     /// For each key that has been unlocked, the offset of its next job. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
     pub window: Window,
-    /// When the lane's deferral ends. `opens_ms` is when its rate allows the next job. `Lanes::reopen_due_lanes` resets each
-    /// field to 0 once its time has passed.
+    /// When the lane's deferral ends. `opens_ms` is when the lane's rate limit allows the next job.
+    /// `Lanes::reopen_due_lanes` resets either field to 0 once its time has passed.
     pub deferred_until_ms: u64,
     pub opens_ms: u64,
     /// The lane's position in the delivery order: `(virtual time, tie-breaker)`. The lane with the lowest value
     /// delivers next. See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// When the lane began to wait without a running job. The next two fields record when the lane delivered:
-    /// `last_turn` is its latest delivery, and `earlier_turns` lists up to `weight - 1` deliveries before that. These
-    /// are not clock times: all three fields hold values of the counter `LaneRotation::count`.
+    /// When the lane began to wait without a running job. `last_turn` is when the lane last delivered, and
+    /// `earlier_turns` lists up to `weight - 1` deliveries before that. All three fields hold values of the counter
+    /// `LaneRotation::count`, not clock times.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -45,8 +45,8 @@ pub(super) struct Lane {
     pub settings: Arc<LanePolicy>,
     /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
-    /// The number of the lane's pending jobs. The next fields count subsets of these jobs. `running` counts the jobs
-    /// that a worker may be running, and `held` counts the running jobs that have a holder.
+    /// The number of the lane's pending jobs. The following fields count subsets of these jobs: for example, `running`
+    /// counts those that could be running on a worker, and `held` counts the running jobs that have a holder.
     pub pending: u32,
     pub waiting: u32,
     pub running: u32,
@@ -64,7 +64,8 @@ impl Lane {
         self.backlog.jobs() > 0 || self.has_rest || !self.free_keys.is_empty()
     }
 
-    /// Returns whether the lane seems to have a job to start, ignoring its limits. A search may still find none.
+    /// Returns whether the lane's counts show a job to start, ignoring the lane's limits. The counts can be stale, so a
+    /// search can still find no job.
     pub(super) fn has_job(&self) -> bool {
         self.has_new_job() || !self.due.is_empty()
     }
@@ -119,10 +120,11 @@ impl Lane {
     }
 }
 
-/// The values under which `LaneRotation` currently indexes a lane.
+/// A lane's current entries in the indexes of `LaneRotation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RotationKeys {
-    /// The lane's next turn. This field and the next five are set only while the lane may start a job.
+    /// The lane's next turn. This field and the following fields up to `starves_since` are set only while the lane is
+    /// able to start a job.
     pub turn: Option<(u64, u64)>,
     pub weight: u32,
     pub running: u32,

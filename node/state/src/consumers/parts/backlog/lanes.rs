@@ -1,5 +1,6 @@
-//! The lanes of a consumer, and their settings. Lanes also implement `max_running`, rates and priorities: a consumer
-//! that uses these without the setting `lanes` has a single lane. A consumer that uses none of them has no lanes.
+//! The lanes of a consumer, and their settings. `max_running`, rates and priorities are also implemented with lanes. So
+//! a consumer that uses any of these has a single lane even without the setting `lanes`. A consumer that uses none of
+//! these features has no lanes.
 //!
 //! A lane is removed once it has no jobs and its last delivery has left the rate limit's window. So short-lived keys
 //! leak no memory.
@@ -51,8 +52,8 @@ pub(super) struct Lanes {
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
     /// The number of jobs in all backlogs.
     pub backlog: u64,
-    /// The lanes that the current change has edited. [`Self::flush`] updates their positions in the delivery order
-    /// `turns`.
+    /// The lanes that were edited during the current change. [`Self::flush`] updates their positions in `turns`, the
+    /// delivery order.
     pub changed: Vec<LaneId>,
 }
 
@@ -167,8 +168,8 @@ impl Lanes {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.update_lane(id, lane);
-                // Remove an empty lane only if its weight is 1. A lane with a higher weight must remember its recent
-                // turns.
+                // Remove an empty lane only if its weight is 1. A lane with a higher weight must be kept, because
+                // removing it would lose its record of recent turns.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
                     self.remove(id);
                 }
@@ -212,7 +213,7 @@ impl Lanes {
         }
     }
 
-    /// Takes all pending records out of their lanes.
+    /// Removes all pending jobs from their lanes.
     pub(super) fn forget_pending(&mut self) {
         self.edit_all(|lane| {
             (
@@ -268,7 +269,7 @@ impl Lanes {
         }
     }
 
-    /// Gives a lane the settings that are in effect for it now.
+    /// Recomputes the effective settings of the lane `id`, and stores them in the lane.
     pub(super) fn apply_settings(&mut self, id: LaneId) {
         let lane = self.get(id);
         let new = self.effective_settings(&lane.name);

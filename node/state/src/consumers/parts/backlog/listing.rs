@@ -1,4 +1,5 @@
-//! Lists the lanes of a consumer, each with the reason why its jobs wait. The listing has no effect on deliveries.
+//! Lists the lanes of a consumer, and for each lane the reason why its jobs are waiting. Listing does not affect
+//! deliveries.
 
 use std::collections::{HashMap, HashSet};
 
@@ -77,8 +78,8 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Find the lanes that have a job whose retry is due. Look in `pending` for them, because a due job is not moved
-        // to its lane until a worker has free capacity.
+        // Find the lanes that have a job whose retry is due. Search `pending` rather than the lanes, because a due job
+        // is not moved to its lane until a worker has free capacity.
         let due = [WaitReason::Retry, WaitReason::Alone, WaitReason::KnowingWorker]
             .into_iter()
             .flat_map(|wait| {
@@ -163,8 +164,8 @@ impl Backlog {
         ]
     }
 
-    /// Returns `(why the lane's jobs do not start, time at which that wait ends)`. The time is 0 if unknown. The caller
-    /// sets `inner` if the jobs wait for a locked key or for their backoff.
+    /// Returns `(why the lane's jobs do not start, when that wait ends)`. The time is 0 if unknown. The caller sets
+    /// `inner` if the jobs are waiting for a locked key or for their backoff.
     fn wait_reason(
         &self,
         lane: &Lane,

@@ -1,8 +1,8 @@
-//! The locks that make the jobs of a key run one at a time, for `order: key`. An index quickly finds the unlocked key
-//! with the oldest waiting record.
+//! The key locks for `order: key`, which make the jobs of a key run one at a time. An index quickly finds the unlocked
+//! key with the oldest waiting record.
 //!
-//! The *search* is the consumer's cursor in the topic. A record is *passed* if the search skipped it because its key
-//! was locked. `order.rs` has the rules.
+//! Two terms: the *search* is the consumer's cursor in the topic, and a record is *passed* if that cursor skipped it
+//! because its key was locked. The rules are in `order.rs`.
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -17,7 +17,7 @@ pub(super) type OffsetsByPriority = [u64; PRIORITIES.len()];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lock {
-    /// The offset at which the key's undelivered records begin.
+    /// The key's undelivered records begin at this offset.
     pub from: u64,
     /// Whether a pending job holds the lock. Otherwise the key is *ready*, and `from` is the offset of its next record.
     pub is_taken: bool,
@@ -29,14 +29,14 @@ pub(super) struct Lock {
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
-    /// For each priority, the offset at which the key's undelivered records begin. `from` alone is not enough, because
-    /// urgent records after it may already be delivered. `None` means `from` for every priority.
+    /// The start offset of the key's undelivered records, for each priority. A single offset is not enough, because
+    /// records after `from` with a higher priority can already be delivered. `None` means that every priority starts at
+    /// `from`.
     pub starts: Option<Box<OffsetsByPriority>>,
 }
 
 impl Lock {
-    /// Returns the offset at which the key's undelivered records begin, for each priority. Valid only if `has_passed`
-    /// is set.
+    /// Returns the start offset of the key's undelivered records, for each priority. Valid only if `has_passed` is set.
     pub(super) fn starts(&self) -> OffsetsByPriority {
         self.starts.as_deref().copied().unwrap_or([self.from; _])
     }
@@ -48,8 +48,8 @@ pub(super) struct Locks {
     /// strings.
     by_key: PagedMap<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
-    /// `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped because
-    /// the key was locked.
+    /// `(offset of the first skipped record, key)` for each key that has skipped records. The consumer's cursor skips a
+    /// record while its key is locked.
     passed: PagedSet<(u64, Arc<str>)>,
     passed_sum: u64,
 }
@@ -87,8 +87,8 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped
-    /// because the key was locked.
+    /// Returns `(offset of the first skipped record, key)` for each key that has skipped records. The consumer's cursor
+    /// skips a record while its key is locked.
     pub(super) fn keys_with_skipped(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -167,8 +167,9 @@ impl Locks {
     }
 }
 
-/// The locked keys whose records a search has just skipped. The search uses them to jump over a long backlog: if the
-/// record counts of these keys add up to the size of a range, that range has no deliverable record.
+/// The locked keys whose records a search has just skipped. They let the search jump over a long backlog. If these keys
+/// together have as many records in a range as the range has in total, every record in the range is locked, and the
+/// search can skip the whole range.
 #[derive(Default)]
 pub(super) struct SkippedKeys<'a> {
     keys: BTreeSet<&'a str>,
@@ -176,11 +177,11 @@ pub(super) struct SkippedKeys<'a> {
 }
 
 impl<'a> SkippedKeys<'a> {
-    /// Notes that the search has skipped a record of the locked `key`. After enough calls, tries to jump over a whole
-    /// run of locked records at the start of the offset range `later`.
+    /// Records that the search has skipped a record of the locked `key`. After enough calls, tries to jump over the
+    /// whole run of locked records at the start of the offset range `later`.
     ///
-    /// Returns the offset at which the search may continue, or `None` if there is no jump. `count` returns the number
-    /// of records in a range. The work done is added to `steps`.
+    /// Returns the offset after the jump, or `None` if there is no jump. The callback `count` returns the number of
+    /// records in a range. Adds the work done to `steps`.
     pub(super) fn skip_locked_run(
         &mut self,
         topic: &Topic,

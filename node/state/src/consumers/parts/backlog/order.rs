@@ -1,9 +1,10 @@
-//! Implements `order: key` with one lock for each key, so that only one job of a key runs at a time. The *search* is
-//! the consumer's cursor in the topic. It *passes* (skips) the records of locked keys, which are delivered later.
+//! Implements `order: key` with one lock for each key, so that only one job of a key runs at a time. The consumer's
+//! cursor in the topic, the *search*, skips (*passes*) the records of locked keys. Those records are delivered later.
 //!
-//! A lock stores only the offset at which its key's undelivered records begin. When the key becomes free, the topic's table
-//! supplies the next record. So the state grows with the number of waiting keys, not with their backlog. Free keys are served
-//! before the search continues, so the limit of pending records also bounds the number of locks.
+//! A lock stores only the start offset of its key's undelivered records. When the key is unlocked, its next record is
+//! looked up in the topic's table. So the state grows with the number of waiting keys, not with the number of waiting
+//! records. Unlocked keys are served before the cursor moves on, so the limit of pending records also bounds the number
+//! of locks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,13 +27,13 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// If at most this many keys have passed (skipped) records, those records are counted exactly. With more keys, each
-/// lock's cached count is used, which may still include deleted records.
+/// The skipped records are counted exactly if at most this many keys have any. With more keys, the cached count in each
+/// lock is used instead, which can include deleted records.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns, for each priority, the offset at which the skipped records of `key` begin ([`Lock::starts`]). `from`
-    /// must be the key's `Lock::from`. Without priorities, `from` is the answer, which saves a lookup.
+    /// Returns the start offset of the skipped records of `key`, for each priority ([`Lock::starts`]). `from` must be
+    /// the key's `Lock::from`. Without priorities, every start offset equals `from`, so the lock is not looked up.
     fn start_offsets(&self, key: &str, from: u64) -> OffsetsByPriority {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
@@ -56,8 +57,8 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// Advances each offset in `starts`, which has one offset per priority. The new offset is that of the first skipped
-    /// record of `key` that has this priority and is not cancelled. Returns the lowest offset found.
+    /// `starts` has one offset per priority. Advances each offset to the first skipped record of `key` that has that
+    /// priority and is not cancelled. Returns the lowest offset found.
     fn advance_starts(
         &self,
         key: &str,
@@ -86,8 +87,8 @@ impl Backlog {
         self.advance_starts(key, &mut self.start_offsets(key, from), source)
     }
 
-    /// Builds a lock that no job holds, and that points to the next skipped record of `key` at or after `starts`.
-    /// Returns `None` if there is no such record.
+    /// Builds an unowned lock that points to the next skipped record of `key` at or after `starts`. Returns `None` if
+    /// `key` has no skipped record left.
     fn free_lock_at_skipped(
         &self,
         key: &str,
@@ -102,11 +103,11 @@ impl Backlog {
         })
     }
 
-    /// Notes that the search has skipped the record of `key` at `offset`. If the key has no lock yet, creates one and
-    /// marks it as taken, because the current plan is about to deliver an earlier record of the key.
+    /// Records that the cursor has skipped the record of `key` at `offset`. If the key has no lock yet, creates a lock
+    /// and marks it as taken, because the current plan is about to deliver an earlier record of the key.
     pub(super) fn record_skipped_record(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
-        // Keep the lowest skipped offset. With priorities, records are not skipped in offset order, because each
-        // priority has its own cursor. So `offset` can be lower than the offset that is already noted.
+        // Keep the lowest skipped offset. `offset` can be lower than the stored one: each priority has its own cursor,
+        // so records are not always skipped in offset order.
         if self
             .locks
             .first_skipped_of_key(key)
@@ -193,8 +194,8 @@ impl Backlog {
         !was_taken
     }
 
-    /// Updates the lock of `key` when the job at `offset` has ended. The job either held the lock or waited for it.
-    /// Returns the offset of the pending job that gets the lock next, if any.
+    /// Updates the lock of `key` after the job at `offset` has ended. The job was either the lock's owner or waiting in
+    /// its queue. Returns the offset of the pending job that becomes the new owner, if any.
     pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: RecordSource<'_>) -> Option<u64> {
         if self.locks.queue_of(key)?.remove(&offset) || mutant::is_invariant_broken(Invariant::Locks) {
             return self.end_run_out_of_turn(key, offset, source);
@@ -202,8 +203,8 @@ impl Backlog {
         self.hand_over_lock(key, source)
     }
 
-    /// Adds the job at `offset` to the wait queue of the lock of `key`, even if the job has held that lock so far. If
-    /// `is_running` is set, the job continues its current attempt without the lock (*out of turn*).
+    /// Adds the job at `offset` to the wait queue of the lock of `key`, even if the job was the lock's owner until now.
+    /// If `is_running` is set, the job finishes its current attempt without the lock (*out of turn*).
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -215,8 +216,8 @@ impl Backlog {
         self.out_of_turn.contains(&offset)
     }
 
-    /// Records that a job has stopped running without its key's lock. If it was the key's last such job, gives the lock
-    /// to the next job and returns that job's offset.
+    /// Records that a job that was running without its key's lock has stopped. If no other job of that key is still
+    /// running that way, passes the lock to the next job and returns that job's offset.
     pub(crate) fn end_run_out_of_turn(
         &mut self,
         key: &Arc<str>,
@@ -294,8 +295,8 @@ impl Backlog {
         }
     }
 
-    /// Initializes `Lock::passed_count` for all keys. Called when the consumer starts to count its jobs by state (gets
-    /// its ledger).
+    /// Initializes `Lock::passed_count` for all keys. Called when the consumer's ledger is created, which counts the
+    /// jobs by state.
     pub(crate) fn init_skipped_counts(&mut self, source: RecordSource<'_>) {
         for (_, key) in self.locks.keys_with_skipped().cloned().collect::<Vec<_>>() {
             self.update_skipped_count(&key, source);
@@ -343,15 +344,15 @@ impl Backlog {
         self.locks.len()
     }
 
-    /// Returns the unlocked keys whose records wait: the search has skipped those records, and the key has no pending
+    /// Returns the unlocked keys that have waiting records. Each has records that the cursor skipped, and no pending
     /// job.
     pub(crate) fn free_keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.locks.ready_keys().map(|(_, key)| key)
     }
 
-    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner, or none while
-    /// jobs of its key run *out of turn*, that is, without holding the lock. All other pending jobs of the key must be
-    /// in the lock's queue.
+    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner. The exception is
+    /// a lock whose jobs are running *out of turn* (without holding the lock), which must have no owner. All other
+    /// pending jobs of the key must be in the lock's queue.
     pub(crate) fn locks_agree(&self, jobs: &PagedMap<u64, PendingJob>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
         let mut out_of_turn = BTreeSet::new();

@@ -66,7 +66,7 @@ impl Backlog {
 
 /// Enforces `max_running`, rates and deferrals.
 impl Backlog {
-    /// Returns how many more jobs may start now under the group's `max_running` and `rate`.
+    /// Returns how many more jobs the group's `max_running` and `rate` allow to start now.
     pub(crate) fn allowed_starts(&self, pending: &PendingJobs, now_ms: u64) -> u64 {
         let Some(lanes) = &self.lanes else { return u64::MAX };
         let settings = &self.definition.settings;
@@ -79,7 +79,7 @@ impl Backlog {
         places.min(lanes.window.remaining_deliveries(now_ms, settings.rate))
     }
 
-    /// Returns the next time after `now_ms` at which a rate allows another job or a lane's deferral ends.
+    /// Returns the next time after `now_ms` when a rate limit allows another job or a lane's deferral ends.
     pub(crate) fn next_lane_opening_ms(&self, now_ms: u64) -> Option<u64> {
         let lanes = self
             .lanes
@@ -92,7 +92,7 @@ impl Backlog {
         times.into_iter().flatten().filter(|ms| *ms > now_ms).min()
     }
 
-    /// Returns the time at which the last of the current rate-limit waits and lane deferrals ends.
+    /// Returns when all current rate-limit waits and lane deferrals will have ended.
     pub(crate) fn last_lane_opening_ms(&self) -> Option<u64> {
         let lanes = self.lanes.as_ref()?;
         lanes.turns.unblock_times_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
@@ -138,8 +138,8 @@ impl Backlog {
     }
 
     /// Reserves a lane for an isolated job (one that must run alone on a worker), or ends the reservation if `reserves`
-    /// is false. While the job waits for an idle member, the reservation keeps other jobs from using up the lane's
-    /// limits.
+    /// is false. The isolated job has to wait for an idle member. Without the reservation, other jobs could use up the
+    /// lane's limits during that wait.
     pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
         let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
             return;
@@ -149,17 +149,17 @@ impl Backlog {
         }
     }
 
-    /// Returns whether `lane` may not start new jobs because of its retries. That requires two things: the consumer has
-    /// reached its limit of retrying jobs, and this lane has at least the average number of retrying jobs. The average
-    /// is taken over the lanes that have any.
+    /// Returns whether `lane` has too many retrying jobs to start new jobs. Two conditions must both hold: the consumer
+    /// has reached its limit of retrying jobs, and this lane has at least the average number of retrying jobs. The
+    /// average counts only lanes that have retrying jobs.
     pub(super) fn is_blocked_by_retries(&self, lane: &Lane, room: LaneCapacity) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
 }
 
 impl Backlog {
-    /// Records that a worker has asked for a job. Returns false if more records must be sorted into lanes before a job
-    /// may start.
+    /// Records that a worker has asked for a job. Returns false if no job can start yet, because more records must be
+    /// sorted into lanes first.
     pub(crate) fn register_job_request(&mut self) -> bool {
         let sorting = &mut self.lanes_mut().sorting;
         if std::mem::take(&mut sorting.awaits_worker) {
@@ -245,8 +245,9 @@ impl Backlog {
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
-    /// Returns the offset of the next job of the overflow lane, or `None` if `id` is another lane. When the limit of
-    /// lanes is reached, sorting stops at the first job that needs a new lane. The overflow lane delivers that job.
+    /// Returns the offset of the overflow lane's next job, or `None` if `id` is not the overflow lane. When the limit
+    /// of lanes is reached, sorting stops at the first job that would need a new lane. The overflow lane delivers that
+    /// job instead.
     fn next_overflow_job(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
@@ -281,8 +282,8 @@ impl Backlog {
         None
     }
 
-    /// Advances the lane's cursor for `priority` to the first job that may start. Returns that job's offset if it is
-    /// below `end`.
+    /// Advances the lane's cursor for `priority` to the first job that is able to start. Returns that job's offset if
+    /// it is below `end`.
     fn next_backlog_job(
         &mut self,
         id: LaneId,
@@ -366,8 +367,8 @@ impl Backlog {
         }
     }
 
-    /// Sorts more records into lanes after a delivery. That is needed in two cases: the consumer has a single lane,
-    /// which is refilled only when it runs empty, or the sorting had stopped at the limit of lanes.
+    /// Sorts more records into lanes after a delivery, in two cases. A consumer with a single lane refills that lane
+    /// only when it runs empty. And if sorting stopped at the limit of lanes, the delivery lets it continue.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort_into_lanes(steps, source);
@@ -404,8 +405,9 @@ impl Backlog {
         free.chain(backlog).chain(lane.has_rest.then_some(sorted_to))
     }
 
-    /// Predicts what [`Self::pick_next_job`] would return, without changing the state. If the lanes must be updated first, sets
-    /// `must_apply`, so that the caller commits a request and plans again.
+    /// Predicts what [`Self::pick_next_job`] would return, without changing the state. If the prediction needs an
+    /// update of the lanes first, sets `must_apply`. The caller then commits a request, which updates the lanes, and
+    /// plans again.
     pub(crate) fn predict_picks(
         &self,
         plan: &mut DeliveryPlan,

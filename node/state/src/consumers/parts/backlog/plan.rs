@@ -1,7 +1,8 @@
 //! Finds the next jobs of a consumer without lanes. The oldest records of newly unlocked keys go first. Further jobs
-//! come from the *search*, the consumer's cursor in the topic, which *passes* (skips) the records of locked keys.
+//! come from the consumer's cursor in the topic (the *search*), which skips (*passes*) the records of locked keys.
 //!
-//! Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
+//! Planning does not change the state. So a node can also plan ahead, to check whether a request would have any effect
+//! before it spends a commit on it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -19,19 +20,19 @@ use crate::{
 pub struct DeliveryPlan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
-    /// The offsets of the pending jobs to end. A job ends if its record was deleted, or if it has no attempt left and
-    /// gets no dead letter.
+    /// The offsets of the pending jobs to end. A job is listed if its record was deleted, or if it has no attempt left
+    /// and no dead letter will be written for it.
     pub abandoned: Vec<u64>,
-    /// A later search may start at this offset, because this search found no new record for the consumer below it.
+    /// This search found no new record for the consumer below this offset, so a later search can start here.
     pub skip_to: u64,
     /// Whether the search stopped at its limit of visited records ([`super::max_search_steps`]). The next plan continues the
     /// search.
     pub is_unfinished: bool,
     /// Whether the search reached the end of the topic.
     pub is_at_end: bool,
-    /// Whether this plan must be applied before the search can continue. This is needed when the search meets a
-    /// cancelled job or a locked key, because [`Self::skip_to`] must not move past either. A locked key may be unlocked
-    /// before the next plan.
+    /// Whether this plan must be applied before the search can continue. Set when the search meets a cancelled job or a
+    /// locked key, because [`Self::skip_to`] must not move past either. A skipped record with a locked key would be
+    /// missed if the key were unlocked before the next plan.
     pub(crate) must_apply: bool,
     /// The unlocked keys that have nothing left to deliver, because their waiting records were deleted.
     emptied: Vec<Arc<str>>,
@@ -40,7 +41,7 @@ pub struct DeliveryPlan {
     pub(crate) bytes: u64,
     /// The number of jobs that the search has reached, whether it delivers or skips them.
     selected: u64,
-    /// The offset of the search after the plan is applied.
+    /// The cursor's new offset once the plan is applied.
     pub next: u64,
 }
 
@@ -57,8 +58,8 @@ impl DeliveryPlan {
 }
 
 impl Backlog {
-    /// Creates a plan without jobs. Its search may start at `skip_to`, because the caller has found no new record for
-    /// the consumer below that offset.
+    /// Creates a plan without jobs. `skip_to` lets the search start further ahead: the caller has found no new record
+    /// for the consumer below that offset.
     pub(crate) fn empty_plan(&self, skip_to: u64, source: RecordSource<'_>) -> DeliveryPlan {
         let next = self.position(source).max(self.max_skip_offset(skip_to));
         DeliveryPlan {

@@ -1,8 +1,8 @@
 //! Lets the urgent jobs of a queue go first, without storing anything per job in the backlog.
 //!
-//! Within a lane, the jobs of one priority are delivered in the order of their offsets. So each lane and each key lock
-//! needs only one offset per priority. A queue without lanes gets a single lane when its first job with a priority
-//! arrives, and keeps that lane. Until then, and in all other consumers, every record has the priority 0.
+//! Within a lane, the jobs of one priority are delivered in offset order. So each lane and each key lock needs only one
+//! offset per priority. When the first job with a priority arrives in a queue without lanes, a single permanent lane is
+//! created. Before that job arrives, every record has priority 0. Consumers that are not queues always use priority 0.
 
 use std::{iter::from_fn, ops::Range};
 
@@ -18,7 +18,7 @@ impl Backlog {
         self.lanes.as_ref().is_some_and(|lanes| lanes.has_priorities)
     }
 
-    /// Turns priorities on. Call it before the backlog's scan of the topic passes the first record that has a priority.
+    /// Turns priorities on. Call it before the backlog's cursor moves past the first record that has a priority.
     pub(crate) fn enable_priorities(&mut self, pending: &PendingJobs, source: RecordSource<'_>) {
         self.set_up_lanes(false, pending, source);
         self.lanes_mut().has_priorities = true;
@@ -29,8 +29,9 @@ impl Backlog {
         if self.has_priorities() { &PRIORITIES } else { &[0] }
     }
 
-    /// Returns the priorities grouped into *tiers*, highest first. Within a tier, the oldest job goes first. Each
-    /// priority is its own tier, except that `order: key` puts all of them into one.
+    /// Returns the priorities grouped into *tiers*, highest first. Within a tier, the oldest job goes first. Normally
+    /// each priority is its own tier. With `order: key`, all priorities form a single tier, so they do not affect the
+    /// order.
     pub(super) fn tiers(&self) -> impl Iterator<Item = &'static [i8]> + use<> {
         let are_ignored = self.definition.by_key() || mutant::is_broken(Mutant::PriorityIgnored);
         self.priorities()

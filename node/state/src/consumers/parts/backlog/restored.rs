@@ -1,8 +1,8 @@
 //! Transfers a group's pending jobs and key locks during a restore from a backup.
 //!
-//! There can be millions, so they arrive in pieces before the rest of the group: first the locks, then the jobs. A lock
-//! is sent without its owner and its queued jobs. Each arriving job adds itself to the lock of its key. So locks and
-//! jobs always agree, and no long check is needed at the end.
+//! There can be millions of jobs and locks, so they are sent in pieces before the rest of the group: first the locks,
+//! then the jobs. A lock is sent without its owner and its queued jobs. When a job arrives, it is added to the lock of
+//! its key. So locks and jobs always agree, and no long consistency check is needed at the end.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ impl RestoredJobs {
         })
     }
 
-    /// Decodes and adds the next piece. An error may leave the piece partly added.
+    /// Decodes and adds the next piece. On an error, part of the piece can already have been added.
     pub(crate) fn add(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         let max_attempts = reader.get("limit of attempts")?;
         if self.jobs.is_empty() {
@@ -148,8 +148,9 @@ impl Backlog {
         }
     }
 
-    /// Takes over the key locks in `arrived`, and returns its pending jobs. The inverse of [`Self::export_jobs_for_restore`]. Returns
-    /// `None` if the jobs do not fit this group, for example because its attempt limit or its lanes differ.
+    /// Installs the key locks from `arrived` in this backlog, and returns the pending jobs from `arrived`. The inverse
+    /// of [`Self::export_jobs_for_restore`]. Returns `None` if the jobs do not fit this group, for example because its
+    /// attempt limit or its lanes differ.
     pub(crate) fn import_restored_jobs(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
         let fits = arrived.max_attempts == self.definition.max_deliveries()
             && self.out_of_turn.is_empty()

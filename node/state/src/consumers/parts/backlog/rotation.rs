@@ -1,15 +1,15 @@
 //! Chooses the lane that delivers next, so that a busy lane cannot crowd out the others.
 //!
-//! Each lane that may start a job has a *turn*, a time on a virtual clock. The lane with the earliest turn delivers
-//! next. Its turn then moves later by `round length / lane weight`, so a lane with a higher weight delivers more often.
-//! This is self-clocked fair queueing (Golestani, 1994).
+//! Each lane that is able to start a job has a *turn*, a time on a virtual clock. The lane with the earliest turn
+//! delivers next. Its turn then moves later by `round length / lane weight`, so a lane with a higher weight delivers
+//! more often. This is self-clocked fair queueing (Golestani, 1994).
 //!
-//! Fair deliveries alone would let a lane with slow jobs occupy most workers. So a lane is skipped while it already
-//! runs its fair share of all running jobs. The lane catches up on the missed rounds later, without exceeding that
-//! share.
+//! Turns alone are not enough: a lane with slow jobs would still end up occupying most workers. So a lane is skipped
+//! while it already runs its fair share of all running jobs. The lane catches up on the missed rounds later, without
+//! exceeding that share.
 //!
-//! A lane *starves* if it could start a job and has none running. Until a starving lane is served, another lane with
-//! weight `n` delivers at most `n` times. This rule overrides the turns and the shares.
+//! A lane *starves* if it could start a job and has none running. A starving lane is served before any other lane with
+//! weight `n` has delivered more than `n` times. This rule overrides the turns and the shares.
 
 use super::{
     lane::{ROUND_LENGTH, stride},
@@ -21,7 +21,7 @@ use crate::{
 };
 
 const MAX_CATCH_UP_ROUNDS: u64 = 1_024;
-/// If a worker may take only new jobs, `choose` looks for such a job in at most this many lanes.
+/// When a worker accepts only new jobs and no retries, at most this many lanes are searched for a new job.
 const MOST_VISITS: usize = 64;
 
 impl Lanes {
@@ -77,8 +77,8 @@ impl Lanes {
     /// Records that the lane `id` has delivered a job, and moves the lane back in the delivery order.
     pub(super) fn advance_lane_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
-        // Advance the virtual clock, but not beyond the earliest turn of the waiting lanes. The lane that was just
-        // served may have been served ahead of its turn, so its turn can be later than theirs.
+        // Advance the virtual clock to the served lane's turn, but not past the earliest turn of the waiting lanes. The
+        // cap is needed because a lane can be served early, ahead of lanes with earlier turns.
         let first = self
             .turns
             .next

@@ -1,5 +1,5 @@
-//! Remembers the latest ranges of offsets whose records were deleted before their delivery, so that each member of the
-//! group can be told once which records were skipped.
+//! Remembers the latest offset ranges whose records were deleted before their delivery. Each member of the group is
+//! told about each skipped range once.
 
 use std::collections::VecDeque;
 

@@ -1,10 +1,10 @@
-//! Sorts the records of a topic into lanes. New records are sorted at the end of their log entry, and a large backlog
-//! over several entries. A *review* recounts the lanes to find deleted jobs.
+//! Sorts the records of a topic into lanes. New records are sorted at the end of their log entry. A large backlog is
+//! sorted over several entries. A *review* recounts the lanes to find deleted jobs.
 //!
-//! The *search* is the consumer's cursor in the topic. With lanes, it delivers nothing: it runs to the end of the
-//! topic, and only tells each lane where its jobs begin. The topic's index supplies the later jobs, so a lane's memory
-//! does not grow with its backlog. No job starts until a backlog is sorted, because the next record may belong to a new
-//! lane.
+//! With lanes, the consumer's cursor in the topic (the *search*) delivers nothing. It runs to the end of the topic, and
+//! only records in each lane where that lane's jobs begin. A lane looks up its later jobs in the topic's index, so its
+//! memory does not grow with its backlog. No job starts until a backlog is sorted, because any unsorted record could
+//! belong to a new lane.
 
 use std::sync::Arc;
 
@@ -38,13 +38,14 @@ const RECOUNT_INTERVAL_MS: u64 = 1_000;
 const MAX_LANES_EXACT_FLOOR: usize = 64;
 
 impl Lanes {
-    /// Returns the offset below which all records are sorted into lanes. `next` is the consumer's cursor in the topic.
+    /// Returns how far sorting has got: all records below the returned offset are sorted into lanes. `next` is the
+    /// consumer's cursor in the topic.
     pub(super) fn sorted_to(&self, next: u64) -> u64 {
         self.sorting.again_from.unwrap_or(next)
     }
 
-    /// Returns whether sorting new records can wait until the backlog is empty. It can with one lane and no priorities,
-    /// because a new job then never overtakes a waiting one.
+    /// Returns whether new records can stay unsorted until the backlog is empty. That is safe with one lane and no
+    /// priorities, because a new job then never overtakes a waiting job.
     pub(super) fn sorts_lazily(&self) -> bool {
         self.parts == 0 && !self.has_priorities
     }
@@ -109,8 +110,8 @@ impl Lanes {
         };
     }
 
-    /// Empties the lanes and starts to sort their jobs again. The new lanes are named by the first `parts` parts of a
-    /// key. `next` is the offset of the search, and `waiting` the number of jobs to sort.
+    /// Empties the lanes and starts to sort their jobs again. The first `parts` parts of a key form the name of its new
+    /// lane. `next` is the consumer's cursor in the topic, and `waiting` is the number of jobs to sort.
     fn restart_with_key_parts(&mut self, parts: u64, next: u64, waiting: u64) {
         let again_from = self.compute_lowest_offset();
         if again_from.is_some() {
@@ -175,8 +176,8 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the offset that the consumer has reached among the records with this `key` and `priority`. From that
-    /// offset on, these records are untouched: neither delivered, nor skipped because their key was locked.
+    /// Returns the offset where the untouched records with this `key` and `priority` begin. A record is untouched if it
+    /// was neither delivered nor skipped because its key was locked.
     pub(super) fn first_untouched_offset(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self
             .lanes
@@ -343,8 +344,8 @@ impl Backlog {
         (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || must_wait));
     }
 
-    /// Reassigns pending jobs after the lanes have changed, one job for each call.
-    /// Returns `(offset, new lane)`, and the caller moves the job to that lane.
+    /// After the lanes have changed, finds the new lane of the next pending job. Handles one job per call. Returns
+    /// `(offset, new lane)`; the caller must move the job to that lane.
     pub(crate) fn reassign_next_pending(
         &mut self,
         pending: &PendingJobs,
@@ -357,7 +358,8 @@ impl Backlog {
         let next = pending.range(from..).next();
         lanes.sorting.pending_from = next.map(|(offset, _)| offset + 1);
         let (&offset, job) = next?;
-        // A deleted record's key may be unknown, so the name of its old lane stands in for the key.
+        // If the record is deleted, its key can be unknown. In that case, use the name of the job's old lane as the
+        // key.
         let old = (source.record_size(offset, job.copy).is_none()).then(|| lanes.get(job.lane).name.clone());
         let key = (job.key.as_ref())
             .or_else(|| source.record_key(offset, job.copy))
@@ -479,7 +481,7 @@ impl Backlog {
     }
 
     /// Subtracts deleted records from the lanes' backlogs, starting at the lane `first`. If the budget `steps` runs
-    /// out, returns the lane at which to continue.
+    /// out, returns the lane that the next call must start with.
     pub(crate) fn recount_lanes(
         &mut self,
         first: LaneId,
@@ -504,7 +506,8 @@ impl Backlog {
             self.format_rules.advances_past_deleted_jobs() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
         // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
-        // deleted, no delivery follows to trigger that. So set `is_behind` here, which makes the sorting resume.
+        // deleted, there is no further delivery, and sorting would stall. So set `is_behind`, which makes the sorting
+        // resume.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.compute_lowest_offset().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);
@@ -512,8 +515,8 @@ impl Backlog {
         None
     }
 
-    /// Returns whether a recount of the lanes must be scheduled: none is scheduled yet, and the lanes may refer to
-    /// deleted records.
+    /// Returns whether a recount of the lanes must be scheduled. That is the case if the lanes could still count
+    /// deleted records, and no recount is scheduled yet.
     fn needs_recount(&self) -> bool {
         let lanes = self.lanes();
         lanes.sorting.review.is_none()

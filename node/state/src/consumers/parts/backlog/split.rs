@@ -1,8 +1,8 @@
 //! Tracks how far the backlog is sorted into lanes, so that a change of the lanes neither repeats nor skips a job.
 //!
-//! A lane takes the jobs of one priority from the backlog in offset order. So one offset per lane and priority says
-//! which jobs still wait. A *split* is the division into lanes for one value of the setting `lanes`. When the split
-//! changes, the old offsets are kept as an [`OffsetsBeforeSplit`], and the backlog is sorted again.
+//! A lane delivers the jobs of one priority in offset order. So one offset per lane and priority separates the
+//! delivered jobs from the waiting jobs. A *split* is the division into lanes for one value of the setting `lanes`.
+//! When that setting changes, the old offsets are saved as an [`OffsetsBeforeSplit`], and the backlog is sorted again.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,14 @@ pub(super) struct LaneSorting {
     pub is_behind: bool,
     /// Whether jobs are held back until the backlog is sorted into lanes.
     pub holds_jobs: bool,
-    /// True from a change of the filter until a worker asks for a job. Meanwhile the sorting skips no record that the
-    /// new filter excludes. So a user can still correct a mistyped filter without missing jobs.
+    /// Set when the filter changes, and cleared when a worker asks for a job. While it is set, sorting does not move
+    /// past records that the new filter excludes. So a user can still correct a mistyped filter without missing jobs.
     pub awaits_worker: bool,
-    /// The offset below which the topic has indexed its records by lane.
+    /// The topic's lane index covers the records below this offset.
     pub indexed_to: u64,
-    /// After the lanes have changed, pending jobs must move to their new lanes. This is the offset of the next job to
-    /// move. `keys_from` is the same kind of cursor for the jobs that are next in line for an unlocked key.
+    /// After the lanes have changed, pending jobs must move to their new lanes. `pending_from` is the offset of the
+    /// next pending job to move. The next job of each unlocked key must move too, and `keys_from` is the offset of the
+    /// next such job to move.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
     /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
@@ -48,8 +49,9 @@ pub(super) struct LaneSorting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OffsetsBeforeSplit {
     pub parts: u64,
-    /// The offset that each lane had reached, for each priority. The map's key is a hash of lane name and priority. The
-    /// name itself is not stored, because it is part of a record's key, and keys may have to be erased.
+    /// The offset that each lane had reached, for each priority. The map is indexed by a hash of lane name and
+    /// priority. The name itself is not stored, because it is part of a record's key, and an erasure must be able to
+    /// remove every copy of a key.
     pub from: BTreeMap<(u64, u64), u64>,
     /// The offset reached by every lane that has no entry in `from`.
     pub end: u64,
@@ -71,8 +73,8 @@ impl OffsetsBeforeSplit {
 }
 
 impl LaneSorting {
-    /// Returns how far the lane of `key` had advanced for `priority` under earlier values of the setting `lanes`: the
-    /// highest offset, or 0 if there is none.
+    /// Returns the highest offset that the lane of `key` reached for `priority` under earlier values of the setting
+    /// `lanes`. Returns 0 if there is none.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier

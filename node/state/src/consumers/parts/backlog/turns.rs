@@ -1,5 +1,6 @@
 //! Indexes the lanes, so that choosing the next lane needs no scan. A lane's *turn* is the virtual time of its next
-//! delivery. Its *share* is its part of the running jobs, in proportion to its weight. `rotation.rs` has the rules.
+//! delivery. A lane's *share* is the number of running jobs that it is entitled to, in proportion to its weight. The
+//! rules are in `rotation.rs`.
 
 use super::lane::{Lane, ROUND_LENGTH, RotationKeys, stride};
 use crate::{
@@ -14,26 +15,26 @@ type LaneOrder = PagedSet<((u64, u64), LaneId)>;
 pub(super) struct LaneRotation {
     /// The virtual time of the last delivery.
     pub time: u64,
-    /// The number of turns given out so far. A turn is a lane's position in the delivery order, and this counter breaks
-    /// ties between turns with the same time.
+    /// The number of turns assigned so far. A turn is a lane's position in the delivery order. When two turns have the
+    /// same virtual time, this counter breaks the tie.
     pub count: u64,
 
     /// Whether delivered jobs are assigned to holders (members or pulls). True for a group, and false for a NATS
     /// consumer.
     pub has_holders: bool,
-    /// The lanes that may start a job and run no more than their fair share of jobs, in delivery order.
+    /// The lanes that are able to start a job and are within their fair share of running jobs, in delivery order.
     pub next: LaneOrder,
-    /// The lanes that may start a job but run more than their fair share of jobs, sorted by running jobs divided by
-    /// weight.
+    /// The lanes that are able to start a job but already run more than their fair share. Sorted by `running jobs /
+    /// weight`.
     pub above_share: LaneOrder,
     /// The lanes in `next` or `above_share` that have a due retry, sorted by their next turn.
     with_due: LaneOrder,
     /// The total weight of the lanes in `next` and `above_share`. `running` is the total of their running jobs.
     weights: u64,
     running: u64,
-    /// The lanes that may start a job but have no running job, sorted by [`Lane::starves_since`].
+    /// The lanes that are able to start a job but have no running job, sorted by [`Lane::starves_since`].
     pub starving: PagedSet<(u64, LaneId)>,
-    /// The lanes whose jobs are blocked by a rate limit or a deferral, sorted by the time at which the block ends.
+    /// The lanes whose jobs are blocked by a rate limit or a deferral, sorted by when the block ends.
     held: PagedSet<(u64, LaneId)>,
     /// The lanes that have no job but still have a deferral or a rate window, sorted by when that deferral or window
     /// ends.
@@ -66,8 +67,9 @@ impl LaneRotation {
         (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND_LENGTH, self.count + 1);
     }
 
-    /// Reindexes a changed lane. If the lane has just become able to start a job, it gets a turn. That turn may lie up
-    /// to one round in the past, so the lane keeps its unused turns of the current round, but no older ones.
+    /// Reindexes a changed lane. If the lane has just become able to start a job, assigns it a turn. That turn can be
+    /// up to one round in the past. So the lane keeps its unused turns of the current round, but loses those of older
+    /// rounds.
     pub(super) fn update_lane(&mut self, id: LaneId, lane: &mut Lane) {
         if lane.has_job() && lane.may_start_job() {
             if lane.spot.turn.is_none() {
@@ -105,8 +107,8 @@ impl LaneRotation {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
 
-    /// Returns the lanes that may start a job, roughly in the order of their turns. With `only_due`, returns only lanes with
-    /// a due retry.
+    /// Returns the lanes that are able to start a job, roughly in the order of their turns. With `only_due`, returns
+    /// only lanes with a due retry.
     pub(super) fn ready_lanes(&self, only_due: bool) -> impl Iterator<Item = LaneId> {
         let others = self
             .above_share
@@ -121,7 +123,7 @@ impl LaneRotation {
         self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }
 
-    /// Returns `[earliest, latest]` of the times at which the lanes in `held` may start jobs again.
+    /// Each lane in `held` is blocked until some time. Returns the `[earliest, latest]` of these times.
     pub(super) fn unblock_times_ms(&self) -> [Option<u64>; 2] {
         [self.held.first(), self.held.last()].map(|held| Some(held?.0))
     }

@@ -1,7 +1,8 @@
 //! Enforces a rate with a sliding window of recent deliveries.
 //!
-//! The rate's period is divided into slices, and all deliveries in a slice count as made at the time of its last delivery. So
-//! a window has a constant size, never exceeds the rate, and wastes at most one slice in each period.
+//! The rate's period is divided into slices. A slice stores only its number of deliveries and the time of the last one,
+//! and all its deliveries are treated as made at that time. So a window has a constant size and never exceeds the rate.
+//! In return, up to one slice of each period goes unused.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,8 @@ pub(super) struct Window {
 
 wire! { Compact: struct Window { slices } }
 
-/// Returns when a delivery stops counting for the rate. Adds one millisecond, because the clock rounds down.
+/// Returns when a delivery made at `delivered_ms` stops counting towards the rate limit. Adds one millisecond, because
+/// the clock rounds down.
 fn end_ms(delivered_ms: u64, rate: Rate) -> u64 {
     if mutant::is_broken(Mutant::RateInFixedWindows) {
         return (delivered_ms + 1).next_multiple_of(rate.per_ms);
@@ -65,7 +67,7 @@ impl Window {
         })
     }
 
-    /// Returns the time from which the rate allows a delivery.
+    /// Returns the earliest time when `rate` allows the next delivery.
     pub(super) fn next_allowed_ms(&self, rate: Option<Rate>) -> u64 {
         let Some(rate) = rate else { return 0 };
         let mut sum = 0;
