@@ -1,5 +1,6 @@
-//! The delayed records. They are in the log but have no offset. When a record is due, the leader publishes a copy
-//! (`timers.rs`). Applying the copy removes the record from this list, so a second copy from another leader is refused.
+//! Tracks the delayed records. A delayed record is in the log, but has no offset yet. When it is due, the leader
+//! publishes a copy (`timers.rs`). Applying the copy removes the record from this list. If another leader publishes a
+//! second copy, the record is no longer listed, so that copy is refused.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
@@ -20,7 +21,7 @@ pub enum DueTime {
 }
 
 impl DueTime {
-    /// The due time of a job that must wait until another job with the same unique name has ended.
+    /// A due time that is never reached. It holds back a job until another job with the same unique name has ended.
     pub const NEVER: Self = Self::ClockMs(u64::MAX);
 
     pub(crate) fn shifted(self, shift: TimeShift) -> Self {
@@ -45,8 +46,8 @@ pub struct DelayedEntry {
     pub origin: Origin,
     /// The size of the body.
     pub bytes: u64,
-    /// The hash of the content. If the id is published again, the hash distinguishes a retry from a different message,
-    /// even after the dedup window has forgotten the id.
+    /// The hash of the record's content. If the same id is published again, this hash shows whether it is a retry or a
+    /// different message. This works even after the id has left the dedup window.
     pub(super) content: u64,
 }
 
@@ -121,8 +122,9 @@ impl DelayedIndex {
         true
     }
 
-    /// Subtracts `gap_ms` from each due time that is given by the replicated clock. Records that become overdue keep
-    /// their order.
+    /// Makes the records due `gap_ms` earlier. Affects only due times of the kind `DueTime::ClockMs`, except for
+    /// `DueTime::NEVER`. `clock_ms` is the current time of the replicated clock. Records that become overdue keep their
+    /// order.
     pub(super) fn shorten_delays(&mut self, gap_ms: u64, clock_ms: u64) {
         let by_clock = self
             .by_name

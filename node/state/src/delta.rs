@@ -42,8 +42,8 @@ const SCHEDULES_TAG: u8 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
-    /// Retention has deleted the records up to this log index. `topics` does not list these deletions, so the reader of
-    /// the delta must apply retention again.
+    /// Retention has deleted the records up to this log index. `topics` does not list these deletions, so the code that
+    /// loads the delta must repeat them.
     pub(super) expired: Option<u64>,
     pub(super) ages: Vec<RetentionStep>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
@@ -193,7 +193,7 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<DelayedEntry>, DecodeError
     }))
 }
 
-/// What the caller will build from a sum of deltas.
+/// Says what the caller will build from a `DeltaSum`. This decides whether the sum keeps its topics decoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SumPurpose {
     /// The caller builds a `State`, so all topics are kept decoded.
@@ -221,7 +221,8 @@ pub(super) struct DeltaSum {
     decoded: BTreeMap<Arc<str>, Box<Topic>>,
     /// One reader for each delta, with the encoded topics that are still to be read.
     readers: Vec<Reader>,
-    /// For each reader, `(name of its next topic, index in readers)`. The smallest name comes first.
+    /// A heap of `(name of the reader's next topic, index in readers)`, with one entry for each reader. It yields the
+    /// smallest name first.
     next: BinaryHeap<Reverse<(String, usize)>>,
     /// Sizes of encoded topics: `merged_bytes` counts only `readers[0]`, and `unread_bytes` counts all `readers`.
     merged_bytes: usize,
@@ -238,9 +239,11 @@ impl DeltaSum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
-        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Do it before storing
-        // `delta.expired`, the index up to which retention deletes. The merge does not include the topics of `delta`
-        // yet. With the new index, it could delete records of a topic that `delta` exempts from retention.
+        // Merge the earlier deltas now and then, to free the rows that later deltas have replaced.
+        //
+        // Merge before storing `delta.expired`, the log index up to which retention deletes. The merge does not yet see
+        // the topic changes in `delta`. If those changes exempt a topic from retention, a merge with the new index
+        // would wrongly delete that topic's records.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;
@@ -312,7 +315,8 @@ impl DeltaSum {
         }))
     }
 
-    /// Merges the topics of all deltas added so far, and returns them encoded as the `topics` of a single delta.
+    /// Merges the topics of all deltas added so far. Returns the merged topics in the encoding of a delta's `topics`
+    /// field.
     fn take_topics(&mut self) -> Result<Bytes, DecodeError> {
         let mut topics = BytesMut::new();
         while let Some((name, topic)) = self.next_topic()? {

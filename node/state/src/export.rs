@@ -1,9 +1,9 @@
-//! Exports topics from the state of a backup, as the records of a restore (`restores.rs`). This code runs in the
-//! `wiber` command.
+//! Exports topics from a backup's state. The output is the log records of a restore (`restores.rs`). This code runs in
+//! the `wiber` command.
 //!
-//! The command owns a private copy of the state, and prepares it by applying further entries. These entries upgrade an
-//! old log format, account for the time since the backup, and finish the sweeps. Running jobs are taken from their
-//! workers. The export then translates names, times and the ids of joins for the receiving cluster.
+//! The command prepares a private copy of the state by applying extra entries. These entries upgrade an old log format,
+//! account for the time since the backup, and finish the sweeps. The workers are removed from the running jobs. The
+//! export then translates names, times and join ids for the receiving cluster.
 
 mod records;
 
@@ -28,8 +28,9 @@ use crate::{
 /// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
 pub struct Export {
     state: State,
-    /// `(name in the backup, new name)` of each topic. The topics that the user requested come first, and `asked` is
-    /// their number. Their dead-letter and result topics follow, even if those do not exist in the backup.
+    /// `(name in the backup, new name)` of each topic. The first `asked` elements are the topics that the user
+    /// requested. The rest are their dead-letter and result topics, which can be listed here even if the backup does
+    /// not contain them.
     names: Vec<(Arc<str>, Arc<str>)>,
     asked: usize,
     were_paused: BTreeSet<Key>,
@@ -59,12 +60,12 @@ pub struct ExportSummary<'a> {
     pub groups: Vec<(&'a str, JobCounts, u64, bool)>,
 }
 
-/// Describes one queue that is left out of the restore: counts the parent-child links between its jobs and the restored
-/// jobs.
+/// Counts the parent-child links that a restore breaks by leaving out one queue. Each link connects a job in that queue
+/// to a restored job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OmittedQueueLinks {
-    /// The numbers of open and of ended jobs in the left-out queue that have a restored parent. After the restore, the
-    /// parent treats an open child as lost, and an ended child as having no result.
+    /// The number of open jobs in the left-out queue whose parent is restored. The parent will treat these children as
+    /// lost. `ended_children` counts the ended jobs in the same way; the parent will see no result for them.
     pub open_children: u64,
     pub ended_children: u64,
     /// The number of restored open jobs whose parent is in the left-out queue. These jobs will run without a parent.
@@ -126,7 +127,7 @@ impl State {
 
 impl Export {
     /// Prepares an export. `names` lists `(name in the backup, new name)` for each requested topic, and must not be
-    /// empty. `gap_ms` is the time that has passed since the moment of the backup's state.
+    /// empty. `gap_ms` is the age of the backup's `state`, in milliseconds.
     pub fn new(mut state: State, names: Vec<(Arc<str>, Arc<str>)>, gap_ms: u64) -> Result<Self, ExportError> {
         if state.log_format() < RESTORE_FORMAT {
             let limits = if state.is_format_2() {
@@ -172,8 +173,8 @@ impl Export {
         Ok(export)
     }
 
-    /// Pauses the groups of the topic `old` and takes their jobs from the workers. Adds the groups' topics of dead
-    /// letters and results to the export.
+    /// Prepares the groups of the topic `old` for the export: pauses each group and removes its workers. Also adds each
+    /// group's dead-letter topic and result topic to the export, named after `new`.
     fn add_groups(&mut self, old: &Arc<str>, new: &Arc<str>) {
         let groups = self
             .groups(old)
@@ -211,8 +212,8 @@ impl Export {
     }
 
     /// Allows the restore to replace the cluster's topic `name`, provided that the topic's last offset is still `last`.
-    /// `log_index` is the log index of any record in that topic. The restore uses it to notice if the topic was deleted
-    /// and created again.
+    /// Pass the log index of any record in that topic as `log_index`. The restore uses `log_index` to detect that the
+    /// topic was deleted and created again in the meantime.
     pub fn allow_replacing(&mut self, name: Arc<str>, last: u64, log_index: u64) {
         self.stamps.insert(name, (last, log_index));
     }
@@ -268,8 +269,8 @@ impl Export {
         })
     }
 
-    /// Returns the queues that are not restored but contain children or parents of restored jobs. Considers only the
-    /// children for which a parent still waits.
+    /// Returns the queues that are not restored but contain children or parents of restored jobs. A child counts only
+    /// if its parent can still run and has not detached from it.
     pub fn omitted_related_queues(&self) -> BTreeMap<&str, OmittedQueueLinks> {
         let (jobs, queues, mut all) = (
             &self.state.jobs,

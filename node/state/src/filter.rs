@@ -24,8 +24,8 @@ pub enum Filter<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRange {
     pub offsets: Range<u64>,
-    /// The record's address (the index of the log entry that first stored it), if the record has a row in the topic's
-    /// table. The reader keeps this copy, because the row is deleted when a newer record replaces it.
+    /// The index of the log entry that first stored the record. Set only if the record has a row in the topic's table.
+    /// The value is copied from that row, because the row is deleted as soon as a newer record replaces this record.
     pub address: Option<u64>,
 }
 

@@ -40,7 +40,8 @@ impl MessageIds {
         }
     }
 
-    /// Remembers the id of a record that was stored at `offset`, if its publisher chose one.
+    /// Adds the id of `record`, which was stored at `offset`, to the dedup window. Does nothing unless the publisher
+    /// chose the id.
     pub(crate) fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
         if record.client_id {
             self.window.remember(record, scope, offset, clock_ms);
@@ -69,13 +70,13 @@ impl MessageIds {
         self.long.forget(now.format.expiries_per_entry(), before_ms);
     }
 
-    /// Returns the cost of saving the new ids, which [`crate::State::is_segment_full`] adds to the costs of the other
-    /// parts.
+    /// Estimates the cost of saving the ids that were added or changed in the growing segment.
+    /// [`crate::State::is_segment_full`] sums this and the costs of the state's other parts.
     pub(crate) fn sealing_cost(&self) -> usize {
         self.long.by_age.changed_count() / 2 + self.added / 8
     }
 
-    /// Returns what to save with the index segment that is being sealed:
+    /// Collects the id changes to save with the index segment that is being sealed, and starts tracking anew. Returns
     /// `(ids added to the dedup window, changes to the ids of streams with a longer window)`.
     pub(crate) fn seal(&mut self) -> (Vec<RememberedId>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));

@@ -23,7 +23,8 @@ use crate::{Invariant, SegmentMeta, invariant::CheckResult, mutant};
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     pub(crate) growing: GrowingSegment,
-    /// The sealed segments, oldest first. The contents of an unsaved segment are in its `IndexFileJob::Save` in `jobs`.
+    /// The metadata of the sealed segments, oldest first. Until a segment's file is written, its contents are held by
+    /// its `IndexFileJob::Save` in `jobs`.
     segments: VecDeque<SegmentMeta>,
     /// The changes to the index files that are not written yet, in order.
     jobs: VecDeque<IndexFileJob>,
@@ -44,7 +45,7 @@ impl Index {
         self.segments.iter()
     }
 
-    /// Returns the bytes in the growing segment that count for the cluster's `retention`.
+    /// Returns how many bytes of the growing segment count towards the cluster's `retention` limit.
     pub fn growing_bytes(&self) -> u64 {
         self.growing.retained_bytes
     }
@@ -61,7 +62,8 @@ impl Index {
     }
 
     /// Deletes the segments up to the log entry `last_index`, and queues the job that deletes their files. Returns the
-    /// id of that entry. Returns `None` if the node never had these segments, because it started from a snapshot.
+    /// `LogId` of the entry `last_index`. Returns `None` if the node never had these segments, because it started from
+    /// a snapshot.
     pub(crate) fn cut(&mut self, last_index: u64, cut_entry: Option<u64>) -> Option<LogId> {
         let count = self.segments().position(|meta| meta.last.index == last_index)? + 1;
         let at = self.segments.drain(..count).next_back()?.last;

@@ -1,13 +1,15 @@
-//! Stores a card for each job of a queue, from log format 5 on. Each queue has a *register*, which `number` identifies
-//! in this module. A *slot* is the position of a card in its register.
+//! Stores a card for each job of a queue, from log format 5 on. A queue's cards belong to its *register*. In this
+//! module, a parameter called `number` identifies a register. A *slot* is the position of a card in its register.
 //!
-//! The delivery engine knows a job only by its offset, and forgets the job when it ends. But users look jobs up by id,
-//! even long after the end. So each job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its
-//! end. Large texts stay in the log: a job's input is its message, and its results and errors are *notes* in a hidden
-//! topic. So cleaning, backups and erasing handle these texts like any other records.
+//! The delivery engine identifies a job only by its offset, and forgets the job when it ends. But users look jobs up by
+//! id, even long after the end. So a [`Card`] is created when a job is enqueued, and records the job's id, attempts and
+//! end.
 //!
-//! This module only stores and finds the cards. `apply/jobs.rs` has the rules for changing them, and `read/jobs.rs` the
-//! queries.
+//! Large texts stay in the log. A job's input is its message. Its results and errors are *notes*: records in a hidden
+//! topic. Cleaning, backups and erasing therefore handle these texts like any other records.
+//!
+//! This module only stores and finds the cards. `apply/jobs.rs` has the rules for changing them, and `read/jobs.rs` has
+//! the queries.
 
 mod card;
 mod cards;
@@ -59,11 +61,11 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    /// The registers by their numbers. The number distinguishes a queue from a deleted queue of the same name, whose cards
-    /// are still being removed.
+    /// Maps register numbers to registers. The key is a number rather than the queue's name, because a name can be
+    /// reused while the cards of the deleted queue are still being removed.
     registers: Journaled<u64, Register>,
-    /// Maps the name of each queue to the number of its register. `by_dead_topic` does the same for its dead-letter
-    /// topic.
+    /// Maps the name of each queue to its register number. `by_dead_topic` maps the name of the queue's dead-letter
+    /// topic to the same number.
     by_queue: BTreeMap<Arc<str>, u64>,
     by_dead_topic: BTreeMap<Arc<str>, u64>,
     /// The numbers of the registers (one for each queue) that have cleanup work left for later log entries.
@@ -72,23 +74,24 @@ pub struct Jobs {
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
     pub(crate) figures: JobNameStatistics,
-    /// A cutoff on the replicated clock: jobs that ended before it are removed before their retention time is over. The
-    /// cutoff is moved forward when a disk is nearly full.
+    /// A time of the replicated clock. Jobs that ended before this time are removed without waiting for their retention
+    /// time to pass. The time is moved forward when a disk is nearly full.
     pub(crate) hurry_ms: u64,
     /// The offsets of the notes (stored results, errors and steps) that no card needs any more. The current entry
     /// deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
-    /// The page of cards at which the current entry's erasure continues. See [`crate::State::begin_entry`].
+    /// The next page of cards to erase, while the current entry runs an erasure in several steps. See
+    /// [`crate::State::begin_entry`].
     pub(crate) erasing: Option<PageKey>,
     pub news: JobWakeups,
 }
 
-/// The events of the last entry that concern clients who wait for a job.
+/// Says which clients to wake after the last entry, among the clients that wait for a job.
 #[derive(Clone, Debug, Default)]
 pub struct JobWakeups {
     pub signals: Vec<WakeupHash>,
-    /// Whether all waiting clients must check their jobs again. This is needed when jobs end without a `WakeupHash`, which
-    /// happens if their queue is deleted or the jobs have no cards.
+    /// Whether to wake every waiting client, so that it checks its job again. Set when jobs end without producing a
+    /// `WakeupHash`: their queue is deleted, or they have no cards.
     pub concerns_all: bool,
 }
 
@@ -142,7 +145,8 @@ impl Jobs {
         self.by_queue.contains_key(queue)
     }
 
-    /// Returns the queue's settings as application code last declared them. An operator may have changed them since.
+    /// Returns the queue's settings as application code last declared them. The current settings differ if an operator
+    /// has changed them since.
     pub fn settings_from_code(&self, queue: &str) -> Option<&QueueChanges> {
         Some(&self.register(self.register_number(queue)?).code)
     }
@@ -220,7 +224,7 @@ impl Jobs {
             .cards_with_id(number, self.register(number).first_offset, id)
     }
 
-    /// Returns the slot of the job with `serial`. The slot may have no card.
+    /// Returns the slot for the job with `serial`. Does not check that the slot contains a card.
     pub(crate) fn slot_of(&self, number: u64, serial: u64) -> Slot {
         self.cards
             .slot_of(number, self.register(number).first_offset, serial)
@@ -229,8 +233,9 @@ impl Jobs {
     /// Removes a card, and releases its notes, joins and labels.
     pub(crate) fn discard_card(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // A card without an end is removed only when its queue is being deleted. That job will never end by itself.
-            // So if it is a child, report it to its parent's join as cancelled.
+            // The card of an open job is removed only when its queue is being deleted. That job will never end by
+            // itself. If it is a child, report it as cancelled to its parent's join, so that the parent stops waiting
+            // for it.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -260,13 +265,13 @@ impl Jobs {
         }
     }
 
-    /// Updates the joins after the job on `card` has ended or was reopened: the join in which its parent waits for it,
-    /// and the joins in which it waits for its own children.
+    /// Updates the joins after the job on `card` has ended or was reopened. If the job is a child, records its state in
+    /// its parent's join. If the job is a parent, updates its own joins.
     pub(crate) fn update_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
             self.joins.record_child_end(link, card.state());
         }
-        // Tell the job's own joins whether the job is open or has ended. Skip this for a dead job: it can still be
+        // Record in the job's own joins whether the job is open or has ended. Skip this for a dead job: it can still be
         // retried, so it must keep its children.
         for id in card
             .steps

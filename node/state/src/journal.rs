@@ -1,4 +1,4 @@
-//! A sorted map that knows which keys changed, so that a checkpoint contains only those.
+//! A sorted map that records which keys have changed, so that a checkpoint needs to contain only the changed keys.
 
 use std::{collections::BTreeMap, ops::Deref};
 

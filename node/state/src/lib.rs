@@ -3,9 +3,9 @@
 //!
 //! The records stay in the log. The state has only an index of them (`index.rs`).
 //!
-//! [`State`] is made of parts. Each part owns its fields, and gets any data from other parts as method parameters. Only
-//! four modules access the whole state: `apply.rs` changes it, `read.rs` answers questions that span several parts,
-//! `saving.rs` saves and restores it, and `export.rs` takes topics out of it.
+//! [`State`] consists of parts. Each part owns its fields, and receives the data of other parts only as method
+//! parameters. Only four modules access the whole state: `apply.rs` changes it, `read.rs` runs queries that span
+//! several parts, `saving.rs` saves and restores it, and `export.rs` exports topics from it.
 
 mod ages;
 mod apply;
@@ -200,9 +200,11 @@ impl State {
         applied
     }
 
-    /// Starts to apply an entry. Unlike [`Self::apply`], this does only the first step of an entry that changes every
-    /// topic. The caller must call [`Self::continue_entry`] while [`Self::has_entry_steps_left`] is true, and then [`Self::finish_entry`]. The
-    /// caller may release the state's lock between these calls.
+    /// Starts to apply an entry. An entry that changes every topic is applied in several steps. [`Self::apply`] runs
+    /// all steps, but this function runs only the first.
+    ///
+    /// The caller must then call [`Self::continue_entry`] while [`Self::has_entry_steps_left`] is true, and finally
+    /// [`Self::finish_entry`]. The caller can release the state's lock between these calls.
     ///
     /// # Panics
     ///
@@ -222,8 +224,8 @@ impl State {
         if !matches!(change, Change::Records(_)) {
             self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, 0);
         }
-        // Give each entry a full work budget, instead of adding what the previous entry left over. That remainder is
-        // not saved, so a restarted node would have a different budget and make different decisions.
+        // Reset the work budget for each entry, and discard what the previous entry left unused. The unused amount is
+        // not saved. If it carried over, a restarted node would have a different budget and make different decisions.
         self.sweeps.work = sweeps::work_per_entry();
         let mut applied = Applied::default();
         match change {
@@ -234,8 +236,8 @@ impl State {
                 mutant::panic_if_asked(batch);
             }
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
-            // From format 2 on, ignore this old kind of cut. It could delete records of topics that have their own
-            // settings by now.
+            // From format 2 on, ignore this old kind of cut. Topics can now have settings of their own, and the cut
+            // could delete records that those settings keep.
             Change::Cut(_) if self.is_format_2() => {}
             Change::Cut(cut) => {
                 self.advance_clock(cut.clock_ms);
@@ -337,16 +339,16 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        // No chunk (a copy that cleaning made) may lie in the part of the log that `cut` has deleted. But a state
-        // loaded from a snapshot has `cut` set before it has applied the log entry that ordered the cut. So compare the
-        // chunks with `cut` only once that entry is applied.
+        // Check that no chunk (a copy that cleaning made) lies in the part of the log that `cut` has deleted. Skip this
+        // comparison until the entry that ordered the cut is applied. A state loaded from a snapshot already has `cut`
+        // set before that entry.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
     }
 
-    /// In a build for tests, panics if [`Self::check`] fails. `turn` is a counter of entries. The check runs only for every
-    /// nth entry, where n grows with the state's size, so the average cost per entry stays constant. A state larger
+    /// In a build for tests, runs [`Self::check`] and panics if it fails. `turn` counts the entries. Only every nth
+    /// entry is checked. n grows with the state's size, so the average cost per entry stays constant. A state larger
     /// than `MAX_CHECKED_BYTES` is never checked.
     fn debug_check(&self, turn: u64) {
         const CHECKED_BYTES_PER_ENTRY: u64 = 1 << 10;
@@ -384,10 +386,10 @@ impl State {
     }
 }
 
-/// Returns a record's Lamport time: its `stamp`, but at least one more than `previous`, the Lamport time of the record
-/// before it.
+/// Computes a record's Lamport time as `max(stamp, previous + 1)`. `previous` is the Lamport time of the preceding
+/// record.
 ///
-/// The log contains only the stamps, so readers of the log must call this function too.
+/// The log stores only the stamps, so readers of the log must call this function too.
 pub fn next_lamport(previous: u64, stamp: u64) -> u64 {
     stamp.max(previous + 1)
 }

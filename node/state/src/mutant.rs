@@ -338,8 +338,8 @@ pub(crate) use switch::has_tiny_steps;
 #[cfg(any(test, feature = "mutants"))]
 pub use switch::{set_active_mutant, use_tiny_steps};
 
-/// Panics if the batch has a record of the topic that `WIBER_MUTANT_PANIC_TOPIC` names. An environment variable turns this
-/// bug on, because its test needs real processes.
+/// Panics if the batch has a record for the topic named in `WIBER_MUTANT_PANIC_TOPIC`. This deliberate bug is enabled
+/// through an environment variable, because its test runs real processes.
 #[cfg(feature = "mutants")]
 pub(crate) fn panic_if_asked(batch: &wiber_protocol::record::Batch) {
     static TOPIC: std::sync::LazyLock<Option<String>> =

@@ -1,4 +1,4 @@
-//! The context that each part of the state gets while an entry is applied: log position, time and log format.
+//! The context that is passed to each part of the state while an entry is applied: log position, time and log format.
 
 use wiber_protocol::upkeep::ClusterLimits;
 
@@ -21,7 +21,7 @@ pub(crate) struct Now {
 }
 
 /// The log format, and the limits that the cluster has agreed on. An entry is always applied by the rules of the format
-/// in which it was written.
+/// that was current when the entry was written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Format {
     pub number: u32,

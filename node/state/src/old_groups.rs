@@ -1,13 +1,13 @@
-//! The replicated state of consumer groups before log format 3. Its rules are frozen; `consumers.rs` has the current ones.
+//! The replicated state of consumer groups before log format 3. These rules are frozen. The current rules are in
+//! `consumers.rs`.
 //!
-//! The state says which records are done, and how often the others were delivered.
+//! The state stores which records are *done*, and how often each other record was delivered. A record is done when the
+//! group has acknowledged or skipped it, or when it was moved to the dead-letter topic.
 //!
-//! A record is done when the group has acknowledged or skipped it, or when it was moved to the dead-letter topic.
+//! The state does not store which member received a record, or the deadline for the acknowledgement. Only the leader
+//! tracks those, so a new leader starts without them.
 //!
-//! Only the leader knows which member received a record, and until when the member must acknowledge it. A new leader
-//! starts without this knowledge.
-//!
-//! A group skips the records that retention deletes. All nodes must do this at the same log entry, so the leader
+//! A group skips the records that retention deletes. All nodes must skip them at the same log entry, so the leader
 //! appends a [`GroupAction::Skip`] to the log.
 
 mod form;
@@ -31,8 +31,9 @@ pub use self::offsets::Offsets;
 /// Maximum number of consumer groups of a cluster. It must be the same on every node, so that all nodes refuse the same
 /// groups.
 pub const MAX_GROUPS: usize = 1_000;
-/// A group can deliver only this many records, counted from its oldest record that is not done. This limits the size of
-/// the group's state. The value must be the same on every node.
+/// The size of a group's delivery window, in records. The window starts at the group's oldest record that is not done,
+/// and no record beyond the window is delivered. This limits the size of the group's state. The value must be the same
+/// on every node.
 pub const GROUP_WINDOW: u64 = 1_024;
 
 /// The progress of a consumer group in its topic.
@@ -77,8 +78,8 @@ impl GroupState {
         self.deliveries.get(&offset).copied().unwrap_or(0)
     }
 
-    /// Returns for how many records the group stores delivery attempts or acknowledgements. The group's memory use
-    /// grows with this number.
+    /// Returns the number of records that have an entry in `deliveries` or `done`. The group's memory use grows with
+    /// this number.
     pub fn outstanding(&self) -> u64 {
         (self.deliveries.len() + self.done.len()) as u64
     }
@@ -131,9 +132,10 @@ impl GroupState {
             }
         }
         if self.done.len() as u64 > 2 * GROUP_WINDOW {
-            // Remove the offsets of deleted records from `done`, except the highest. Otherwise the set could grow
-            // without limit: one old unacknowledged record keeps `next_offset` in place, while later records are
-            // acknowledged and then replaced by newer records of their keys.
+            // Remove the offsets of deleted records from `done`, except the highest offset. Otherwise `done` could grow
+            // without limit. One old unacknowledged record is enough to keep `next_offset` from advancing. Meanwhile,
+            // later records are acknowledged and added to `done`, and newer records with the same keys then delete
+            // them.
             let highest = self.highest_reached_offset();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));
@@ -142,8 +144,8 @@ impl GroupState {
         PublishOutcome::GroupChanged
     }
 
-    /// Returns the offsets in `range` that count towards `GROUP_WINDOW`: those from `next_offset` on that are not in a
-    /// gap.
+    /// Returns the offsets in `range` that count towards `GROUP_WINDOW`. Omits the offsets below `next_offset`, and the
+    /// offsets in gaps left by deleted records.
     fn without_gaps<'a>(
         &self,
         range: &RangeInclusive<u64>,
@@ -198,8 +200,8 @@ impl GroupState {
         }
     }
 
-    /// Moves `next_offset` past gaps and past records that are done. It never passes a delivered record that is not
-    /// done. That holds even if the record was deleted, because a member may still be working on it.
+    /// Moves `next_offset` past gaps and past records that are done. Always stops at a delivered record that is not
+    /// done, even if that record was deleted, because a member might still be processing it.
     fn advance(&mut self, topic: Offsets<'_>) {
         let delivered = self.delivered().next().unwrap_or(u64::MAX);
         loop {
@@ -233,8 +235,9 @@ impl GroupState {
 /// All consumer groups, by topic and name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
-    /// The groups of each topic, by name. The maps are ordered, so that the encoding is the same on every node. Topics
-    /// without a group are not in the map. Each group is shared with checkpoints and copied on write.
+    /// Maps a topic and then a group name to the group. Topics without a group are not in the map. The maps are
+    /// ordered, so that the encoding is the same on every node. Each group is shared with checkpoints and copied on
+    /// write.
     by_topic: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<GroupState>>>,
     count: usize,
 }
@@ -271,8 +274,8 @@ impl Groups {
             .sum()
     }
 
-    /// Applies a change to a consumer group and returns the outcome. `stored` describes `topic`.
-    /// Dead letters are applied by [`Self::mark_dead_lettered`] instead.
+    /// Applies `op` to a consumer group of `topic`, and returns the outcome. `stored` says which offsets of `topic`
+    /// have records. Does not handle dead letters; [`Self::mark_dead_lettered`] applies those.
     pub(super) fn change(&mut self, topic: &str, op: &GroupOp, stored: Offsets<'_>) -> PublishOutcome {
         let end = stored.high_watermark + 1;
         if let GroupAction::Create {

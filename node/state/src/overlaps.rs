@@ -1,7 +1,8 @@
-//! Finds out whether subject patterns overlap, without comparing thousands of them pair by pair.
+//! Checks whether subject patterns overlap, without comparing thousands of patterns pair by pair.
 //!
-//! A pattern consists of *parts*, separated by dots. Each pattern of a set has one bit in a mask. One pass over the
-//! parts of another pattern clears the bits of all patterns that cannot overlap with it.
+//! A pattern consists of *parts*, separated by dots. Each pattern of a set is represented by one bit in a mask. To test
+//! another pattern, the check walks its parts once. At each part, it clears the bits of the patterns that cannot
+//! overlap.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,8 @@ impl Level<'_> {
     }
 }
 
-/// A set of patterns, split into groups of [`Bits::BITS`]. Each group has one level for each position.
+/// A set of patterns, split into groups of [`Bits::BITS`] patterns so that each group fits in one bit mask. A group has
+/// one `Level` for each position of a dot-separated part.
 pub(crate) struct PatternSet<'a>(Vec<Vec<Level<'a>>>);
 
 impl<'a> PatternSet<'a> {

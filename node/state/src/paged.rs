@@ -1,6 +1,7 @@
-//! A sorted map for up to millions of items. Its pages are dense, and a clone shares them until they change.
+//! A sorted map for up to millions of items, stored in densely filled pages. A clone of the map shares the pages, and a
+//! page is copied only when it changes.
 //!
-//! Sealing a segment clones every consumer that has changed. Shared pages make that cheap in time and memory.
+//! Sealing a segment clones every consumer that has changed. Shared pages keep those clones cheap in time and memory.
 
 use std::{
     cmp::Ordering,
@@ -18,7 +19,7 @@ fn max_page_items() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 64 }
 }
 
-/// A value by which a map with keys of type `K` can be searched: a `K`, or a borrowed form of `K`.
+/// A lookup key for a map with keys of type `K`: either a `K`, or a borrowed form of `K`.
 pub(crate) trait SearchKey<K> {
     /// Compares the map's key `own` with the sought key `self`. `Less` means that `own` sorts first.
     fn seen_from(&self, own: &K) -> Ordering;
@@ -34,8 +35,9 @@ type Page<K, V> = Arc<VecDeque<(K, V)>>;
 
 #[derive(Clone)]
 pub(crate) struct PagedMap<K, V> {
-    /// The pages, each with a separator key. The separator is above all keys of earlier pages. Except in the first page, it
-    /// is at most the page's first key. A page can be empty only if it is the only page.
+    /// The pages, each as `(separator key, page)`. A page's separator is greater than every key in the earlier pages.
+    /// It is also at most the page's own first key, except in the first page. A page can be empty only if the map has
+    /// no other page.
     pages: VecDeque<(K, Page<K, V>)>,
     len: usize,
 }

@@ -11,7 +11,8 @@ use std::{
 
 use wiber_protocol::conversation::people_of;
 
-/// The hash of a person's name, the last log entry that wrote to the topic, and the topic.
+/// `(hash of a person's name, index of the last log entry that wrote to the topic, topic name)`. `Reverse` sorts each
+/// person's newest conversation first.
 type Entry = (u64, Reverse<u64>, Arc<str>);
 
 /// The conversations of all people.
@@ -38,13 +39,14 @@ impl ConversationIndex {
         Self(entries.collect())
     }
 
-    /// Moves a topic from its `old` last log entry to the `new` one. `None` stands for a topic that does not exist.
+    /// Updates the index after the last log index of `topic` has changed from `old` to `new`. `old` is `None` for a new
+    /// topic, and `new` is `None` for a deleted topic.
     pub(crate) fn update(&mut self, topic: &Arc<str>, old: Option<Reverse<u64>>, new: Option<Reverse<u64>>) {
         if old == new {
             return;
         }
-        // Each log entry has its own allocation of the topic's name, so `topic` may be a duplicate. To save memory,
-        // reuse the `Arc` that is already in the index, which the map of topics shares.
+        // Each log entry allocates its own copy of the topic's name, so `topic` can be such a copy. To save memory,
+        // reuse the `Arc` that is already in the index. The map of topics shares that `Arc`.
         let mut name = topic.clone();
         for person in participant_hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {

@@ -15,16 +15,16 @@ use wiber_protocol::lanes::LaneList;
 use crate::{ChoiceLimits, Consumer, DeliveryPlan, EntryNoteLookup, Key, State, Stream, Topic};
 
 impl State {
-    /// Returns whether this node's log contains all records that the state lists. After installing a snapshot, the node
-    /// lacks some records until it has applied the chunks with their copies. It must not answer reads until then.
+    /// Returns whether this node's log contains all records that the state lists. Right after a node installs a
+    /// snapshot, some records are missing. They arrive as copies, in chunks that later log entries contain. The node
+    /// must not answer reads until it has applied those entries.
     pub fn has_all_records(&self) -> bool {
         self.upkeep
             .cut_entry
             .is_none_or(|entry| entry < self.next_index())
     }
 
-    /// Returns whether records may be read now. That requires that this node has all records, and that no log entry is
-    /// only partly applied.
+    /// Returns whether the node can serve reads now: it has all records, and no log entry is only partly applied.
     pub fn is_readable(&self) -> bool {
         self.has_all_records() && !self.has_entry_steps_left()
     }
@@ -48,9 +48,9 @@ impl State {
             .min()
     }
 
-    /// Checks whether the leader must write the cluster time to the log. If so, returns the name of any stream whose
-    /// messages expire by cluster time. `time_us` is the leader's measured cluster time, and `clock_ms` is the
-    /// replicated clock at the same moment.
+    /// Checks whether the leader must write the cluster time to the log. If so, returns the name of one stream whose
+    /// messages expire by cluster time. Otherwise returns `None`. `time_us` is the cluster time as the leader measures
+    /// it, and `clock_ms` is the replicated clock at the same moment.
     pub fn stream_needing_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
         self.topics.any_aging_by_cluster_time().filter(|_| {
             !self
@@ -96,7 +96,7 @@ impl State {
         Some(consumer.list_lanes(source, self.consumers.shared_capacity(), now_ms, after, limit))
     }
 
-    /// Returns the offset at which a consumer continues its search for new records.
+    /// Returns the consumer's position: the next offset that its search for new records will examine.
     pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
         consumer.position(key, &self.topics)
     }

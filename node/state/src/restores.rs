@@ -23,8 +23,8 @@ pub(crate) use self::part::{
 };
 use crate::consumers::{Key, RestoredJobs};
 
-/// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
-/// are remembered.
+/// Maximum number of unfinished restores. A further restore is refused. The state also remembers this many ended
+/// restores.
 pub(crate) const MAX_RESTORES: usize = 16;
 /// Maximum size of the encoded groups in one restore, in bytes. A larger restore is refused.
 pub(crate) const MAX_STAGED_BYTES: u64 = 256 << 20;
@@ -33,8 +33,8 @@ pub(crate) const MAX_STAGED_BYTES: u64 = 256 << 20;
 pub struct Restores {
     /// The unfinished restores by their tokens.
     pub(crate) open: BTreeMap<u64, Restore>,
-    /// `(token, was complete)` for the restores that ended last. They are remembered so that a late duplicate of one of
-    /// their records has no effect.
+    /// `(token, was complete)` for the most recently ended restores. If a duplicate record of such a restore arrives
+    /// late, this list lets the state ignore it.
     ended: VecDeque<(u64, bool)>,
 }
 

@@ -1,16 +1,17 @@
-//! The revoked connections, whose records `apply` refuses ([`wiber_protocol::revocation`]).
+//! Tracks the revoked connections. `apply` refuses their records ([`wiber_protocol::revocation`]).
 //!
-//! A frozen node can submit a record at any later time, so a revocation must hold for ever. To bound the memory, the
-//! state forgets the names of a user's older revoked connections, and stores one log index instead. Every connection
-//! that this user opened before that index then counts as revoked. This covers the forgotten names, because a
-//! connection is opened before it is revoked. It also covers some connections that are still in use. Their clients are
-//! told that nothing was changed, and connect again.
+//! A frozen node can submit a record at any later time, so a revocation must last for ever. To bound memory use, the
+//! state replaces the names of a user's older revoked connections with one log index. Every connection that the user
+//! opened before that index then counts as revoked. This includes all forgotten names, because a connection is opened
+//! before it is revoked. It also includes some connections that are still in use. Their clients are told that nothing
+//! was changed, and reconnect.
 //!
 //! The state always forgets names of the user with the most revocations. So a user who revokes endlessly cannot
 //! disconnect other users.
 //!
-//! While a cluster turns TLS on, a client logs in at some nodes and not at others. So a user's revocation also applies to a
-//! connection of that name without a login, and the reverse. Connections without a login have all rights anyway.
+//! While a cluster turns TLS on, a client logs in at some nodes but not at others. So a revocation by a logged-in user
+//! also applies to a connection with the same name and no login, and the reverse. This grants no extra power, because
+//! connections without a login have all rights anyway.
 
 use std::collections::BTreeMap;
 
@@ -33,10 +34,10 @@ pub struct Revocations {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct UserRevocations {
-    /// The names that were revoked up to this log index are forgotten. Instead, every connection that the user opened
-    /// before this index counts as revoked.
+    /// Every connection that the user opened before this log index counts as revoked. This rule replaces the names that
+    /// were revoked up to this index, which are no longer in `names`.
     forgotten_index: u64,
-    /// Each revoked name, with the log entry that revoked it.
+    /// Maps each revoked name to the index of the log entry that revoked it.
     names: BTreeMap<ConnectionName, u64>,
 }
 
@@ -71,7 +72,7 @@ impl Revocations {
         (is_forgotten || is_named) && !mutant::is_broken(Mutant::RevokedSenderApplied)
     }
 
-    /// Returns whether a revocation of this name is remembered.
+    /// Returns whether `name` is in the list of revoked names of `user`. Does not consider `forgotten_index`.
     pub fn has_revoked_name(&self, user: u16, name: ConnectionName) -> bool {
         self.users
             .get(&user)

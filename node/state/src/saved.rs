@@ -1,11 +1,12 @@
 //! Rebuilds the state from the index files, one file at a time. Starting a node or cutting the log therefore needs
 //! memory in proportion to the state, not to the total size of the files.
 //!
-//! A checkpoint is written whole, and so is a consumer that has changed. Both can be megabytes that differ from the
-//! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it stores the checkpoint
-//! and the consumers as patches against their previous versions. In the layout below, `·` separates fields, `{ }*`
-//! repeats and `[ ]` is optional. `cut` and `cut_entry` are stored outside the checkpoint's patch, because taking a
-//! snapshot changes them.
+//! A segment's file contains the whole checkpoint, and the whole of each consumer that has changed. These can take
+//! megabytes, yet differ from the previous segment in only a few places. So from log format 4 on, the file is *packed*:
+//! it stores the checkpoint and the consumers as patches against their previous versions.
+//!
+//! In the layout below, `·` separates fields, `{ }*` repeats and `[ ]` is optional. `cut` and `cut_entry` are stored
+//! outside the checkpoint's patch, because taking a snapshot changes them.
 //!
 //! ```text
 //! checkpoint = cut · cut_entry · patch
@@ -34,8 +35,8 @@ use crate::{
 /// segment.
 const PACKED_FORMAT: u32 = 4;
 
-/// Encodes each segment as patches against the previous one. If the packer has not seen the previous segment, it writes
-/// a file that can be read on its own.
+/// Encodes each segment as patches against the previous segment. If this `Packer` did not encode the previous segment,
+/// it writes a self-contained file instead.
 #[derive(Default)]
 pub struct Packer {
     next_index: u64,
@@ -80,8 +81,8 @@ fn encode_without_cut(checkpoint: &Checkpoint) -> Bytes {
     plain.encode()
 }
 
-/// A value from an index file, either decoded or still encoded. Decoding is put off, because a later file may replace
-/// the value.
+/// A value from an index file, either decoded or still encoded. Decoding is postponed, because the work is wasted if a
+/// later file replaces the value.
 enum MaybeDecoded<T> {
     Decoded(T),
     Encoded(Bytes),
@@ -108,7 +109,7 @@ pub struct SegmentChanges {
     checkpoint: MaybeDecoded<Checkpoint>,
     cut: (Option<LogId>, Option<u64>),
     consumers: Changes<Key, MaybeDecoded<Arc<Consumer>>>,
-    /// The segment's delta. Its consumers have been moved to `consumers`.
+    /// The segment's delta without its consumers, which are in the field `consumers`.
     delta: Delta,
 }
 
@@ -183,7 +184,8 @@ impl SavedState {
     /// Adds the changes of the next segment. After an error, the caller must discard `self`.
     pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
         self.checkpoint = changes.checkpoint;
-        // Keep the newer cut. The snapshot's cut is newer if the log was cut again after this segment was saved.
+        // Keep whichever cut is newer. Usually that is the segment's cut. But if the log was cut again after this
+        // segment was saved, the cut from the snapshot is newer.
         if changes.cut.0 >= self.cut.0 {
             self.cut = changes.cut;
         }

@@ -60,8 +60,8 @@ impl State {
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         topics.notes_causes = format.at_least(4);
-        // The first release did not save `uncleaned`. So in log format 1, compute it as the first entry that retention
-        // has not deleted.
+        // The first release did not save `uncleaned`. So in log format 1, use the index of the first entry that
+        // retention has not deleted.
         let uncleaned = if format.at_least(2) {
             checkpoint.uncleaned
         } else {
@@ -147,7 +147,7 @@ impl State {
             segment: grown.first_index,
             uncleaned: grown.uncleaned,
         };
-        // In format 1, all records of a segment count as stored at the time of sealing.
+        // In log format 1, every record of a segment uses the time of sealing as its storage time.
         let rounded_ms = (!self.is_format_2()).then_some(self.clock_ms);
         let (topics, runs) = self.topics.seal(since, rounded_ms);
         let (ids, long_ids) = self.ids.seal();

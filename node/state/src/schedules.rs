@@ -1,8 +1,9 @@
-//! The schedules, each with its next run. The leader publishes a run with the schedule's *revision*, and applying the run
-//! changes the revision. So a run is stored once, even if several leaders publish it.
+//! Stores the schedules, each with its next run. The leader includes the schedule's current *revision* when it
+//! publishes a run. Applying the run changes the revision. If another leader publishes the same run, its revision is
+//! outdated, so the run is stored only once.
 //!
-//! A topic and a name identify a schedule. Its *key* is the name, or `<name> <queue>` if it belongs to a queue. A space sorts
-//! before every character of a name, so the schedules of one name are neighbours.
+//! A topic and a name identify a schedule. A schedule's *key* is its name, or `<name> <queue>` if it belongs to a
+//! queue. A space sorts before every character of a name, so schedules with the same name are adjacent in key order.
 
 mod scheduled;
 
@@ -75,7 +76,7 @@ impl Schedules {
         Self { by_name, ..schedules }
     }
 
-    /// Returns the schedule of this name that belongs to no queue.
+    /// Returns the cluster-wide schedule called `name`. Ignores schedules that belong to a queue.
     pub fn get(&self, name: &str) -> Option<&ScheduleState> {
         self.by_name.get(name)
     }
@@ -95,8 +96,8 @@ impl Schedules {
         self.by_name.iter().map(|(key, known)| (name_of(key), known))
     }
 
-    /// Returns the name under which a schedule is listed. A queue's schedule is listed as `<queue>/<name>` if another
-    /// schedule has the same name.
+    /// Returns the name to show in listings, normally just `name`. For a queue's schedule, returns `<queue>/<name>` if
+    /// another schedule has the same name.
     pub fn listed_name<'a>(&self, name: &'a str, known: &ScheduleState) -> Cow<'a, str> {
         if known.belongs_to_queue() && self.find_unique(name).is_none() {
             format!("{}/{name}", known.schedule.topic).into()
@@ -105,7 +106,8 @@ impl Schedules {
         }
     }
 
-    /// Finds a schedule by its [`Self::listed_name`]. A queue's schedule is always found as `<queue>/<name>`, too.
+    /// Finds a schedule by its [`Self::listed_name`]. For a queue's schedule, `<queue>/<name>` works even if the name
+    /// is unique.
     pub fn find_by_listed_name<'a>(&self, listed: &'a str) -> Option<(&'a str, &ScheduleState)> {
         match self.get(listed).or_else(|| self.find_unique(listed)) {
             Some(known) => Some((listed, known)),
@@ -224,8 +226,8 @@ impl Schedules {
         }
     }
 
-    /// Resumes the schedules of `topic` that a restore has paused. A schedule that has missed runs meanwhile makes up
-    /// for only one of them, as it does after an outage.
+    /// Resumes the schedules of `topic` that a restore has paused. If a schedule missed several runs while it was
+    /// paused, it catches up with only one run. The same rule applies after an outage.
     pub(crate) fn resume_restored(&mut self, log_index: u64, topic: &str) {
         for key in self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys) {
             if self.by_name[key].awaits_group {
@@ -256,8 +258,8 @@ impl Schedules {
         ScheduleOutcome::Changed
     }
 
-    /// Records the outcome of a run. `plan` is the plan for the next run, or `None` if this run was requested outside
-    /// the schedule.
+    /// Records the outcome of a run. `plan` says when the next run is due. It is `None` if this run was triggered by a
+    /// request rather than by the schedule.
     pub(crate) fn record_run(&mut self, now: Now, topic: &str, name: &str, run: PastRun, plan: Option<Plan>) {
         let key = self.find_key(topic, name).expect("a run has found its schedule");
         let mut known = self.remove(&key).expect("each indexed key has a schedule");
@@ -276,8 +278,8 @@ impl Schedules {
         self.insert(key, known);
     }
 
-    /// Records how the job at `offset` ended, if the job is a remembered run of a schedule. For other jobs, the call
-    /// costs at most two lookups.
+    /// Records the final `status` of the job at `offset`, if a schedule lists that job among its recent runs. For any
+    /// other job, the call does nothing and costs at most two lookups.
     pub fn record_job_status(&mut self, topic: &str, offset: u64, status: JobStatus) {
         if let Some(key) = self.by_topic.get(topic).and_then(|of| of.by_offset.get(&offset)) {
             self.by_name.edit(key, |known| {

@@ -1,5 +1,5 @@
-//! Shifts times of the replicated clock during a restore, to account for the time since the backup or to convert them
-//! to another cluster's clock.
+//! Shifts times of the replicated clock during a restore. A shift either accounts for the time since the backup, or
+//! converts times to another cluster's clock.
 
 /// A constant shift that maps the time `from_ms` to `to_ms`.
 #[derive(Clone, Copy, Debug)]

@@ -1,10 +1,11 @@
 //! A snapshot replaces the deleted start of the log. A node reads its own snapshot when it restarts. A follower that
-//! needs deleted entries gets the leader's snapshot, and then the remaining log entries.
+//! needs deleted entries receives the leader's snapshot, and then the remaining log entries.
 //!
 //! A snapshot contains the state after the last deleted entry. From log format 2 on, that state includes the index of
-//! the records that were not deleted at that point, because `apply` needs this index for later entries. The contents of
-//! records are never in a snapshot. Before the leader deletes the start of the log, its cleaning task copies the live
-//! records to later entries.
+//! the records that were still live at that entry. `apply` needs this index for later entries.
+//!
+//! A snapshot never contains the contents of records. Live records survive anyway: before the leader deletes the start
+//! of the log, its cleaning task copies them to later entries.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};

@@ -1,5 +1,5 @@
 //! The replicated state of NATS streams: their definitions, their clock, and the leader tasks. A stream's messages are
-//! not here, because they are the records of its topic.
+//! stored elsewhere, as the records of the stream's topic.
 
 mod advisory;
 mod changes;
@@ -33,26 +33,26 @@ pub const MAX_STREAM_SUBJECTS: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stream {
-    /// The index of the log entry that created the stream. It distinguishes the stream from a deleted one of the same
-    /// name.
+    /// The index of the log entry that created the stream. A stream that is deleted and created again with the same
+    /// name has a new id.
     pub id: u64,
     /// The log entry that last defined the stream.
     pub revision: u64,
     /// The cluster time of the creation, in microseconds since the Unix epoch.
     pub created_us: i64,
     pub definition: Arc<StreamDefinition>,
-    /// The id of the newest message, or empty if its publisher chose none. Erasing the message replaces the id with a
-    /// hash, see [`hashed_id`].
+    /// The id of the newest message, or empty if the publisher set no id. When that message is erased, this field holds
+    /// a hash of the id instead (see [`hashed_id`]).
     pub(crate) last_id: String,
-    /// The cluster time of the newest message, even if that is deleted.
+    /// The cluster time of the newest message. The value stays even after that message is deleted.
     pub last_us: Option<i64>,
 }
 
 /// The prefix that marks a hashed id. No real id has it, because a NATS header cannot contain a newline.
 const HASHED_ID_PREFIX: char = '\n';
 
-/// Returns the hash that replaces an erased id. With the hash, the stream can still check a publisher's expected last
-/// id.
+/// Returns the hash that replaces the id of an erased message. A publisher can require a certain id for the stream's
+/// last message, and the hash lets the stream still check that condition.
 fn hashed_id(id: &str) -> String {
     format!(
         "{HASHED_ID_PREFIX}{}",
@@ -80,13 +80,14 @@ pub struct Streams {
     /// The last log entry that defined or deleted a consumer.
     pub consumers_revision: u64,
     pub(crate) time: cluster_time::ClusterTime,
-    /// When the consumers of each topic next check their pending messages for deletions. See `consumers/all/losses.rs`.
+    /// Maps a topic to the time of its next *review*. In a review, the topic's consumers check whether any of their
+    /// pending messages were deleted. See `consumers/all/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
     pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
     /// The serial number of the last leader task or advisory.
     last_serial: u64,
-    /// `(subject pattern, stream)` for the streams that store advisories. `derive` computes this field and
-    /// `longest_window_ms` from the definitions.
+    /// `(subject pattern, stream)` for the streams that store advisories. `update_derived_fields` computes this field
+    /// and `longest_window_ms` from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
     /// The pending leader tasks. Unlike the other fields, they are saved incrementally: each index segment stores only
@@ -125,7 +126,8 @@ impl Streams {
         }
     }
 
-    /// Erases `last_id` in each stream whose newest message is deleted. The id is replaced with a hash of the id.
+    /// Replaces `last_id` with its hash in each stream whose newest message is deleted, so that the id's text is
+    /// erased.
     pub(crate) fn erase_last_ids(&mut self, topics: &Topics) {
         for (name, stream) in &mut self.by_name {
             let is_stored = topics

@@ -1,8 +1,9 @@
-//! Sweeps: deletions that are too large for one log entry. They need log format 3.
+//! A *sweep* is a deletion that is too large for one log entry. Sweeps need log format 3.
 //!
-//! A request deletes as much as the work budget of its entry allows. The remaining work is queued here, and each later
-//! batch does a part of it, so other clients are served in between. The leader appends empty batches while a sweep is
-//! left. The port answers the request when its node has applied the end of the sweep.
+//! A request deletes as much as the work budget of its entry allows. The remaining work is queued here as a sweep. Each
+//! later batch does a part of that work, so other clients are served in between. The leader appends empty batches until
+//! all sweeps are finished. The port that received the request answers it once its node has applied the end of the
+//! sweep.
 
 mod form;
 
@@ -21,8 +22,8 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// Returns a work budget worth about 4 ms. Applying a log entry may spend this much on queued sweeps, and the same
-/// again on the entry's own requests.
+/// Returns a work budget worth about 4 ms. Each log entry has this budget twice: once for the queued sweeps, and once
+/// for the entry's own requests.
 pub(super) fn work_per_entry() -> WorkBudget {
     WorkBudget(purgeable_per_entry() * WorkBudget::REMOVAL_COST)
 }
@@ -32,8 +33,8 @@ pub(super) fn purgeable_per_entry() -> u64 {
     if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
-/// Returns the minimum budget of a request, which applies even if the entry's budget is used up. It suffices to purge
-/// all versions of one key in a NATS key-value bucket.
+/// Returns the budget that every request is guaranteed, even if its entry's budget is used up. This budget is enough to
+/// purge all versions of one key in a NATS key-value bucket.
 pub(super) fn min_request_budget() -> WorkBudget {
     WorkBudget(work_per_entry().0 / 32)
 }
@@ -47,8 +48,8 @@ pub struct Sweeps {
     queue: VecDeque<Sweep>,
     /// The topics of the sweeps with [`SweepTask::Deletion`].
     deleting: BTreeSet<Arc<str>>,
-    /// `(log index, topic, uncounted records)` for the sweeps that ended last, see [`Sweep::uncounted`]. This list only
-    /// serves replies, and never affects `apply`.
+    /// `(log index, topic, uncounted records)` for the most recently finished sweeps (see [`Sweep::uncounted`]). The
+    /// list is used only to build replies, and never affects `apply`.
     ended: VecDeque<(u64, Arc<str>, u64)>,
     /// The remaining work budget for the requests of the current entry.
     pub(super) work: WorkBudget,
@@ -59,8 +60,8 @@ pub(super) struct Sweep {
     pub topic: Arc<str>,
     /// The log entry of the request that started the sweep, or `u64::MAX` if no request did.
     pub log_index: u64,
-    /// How many records the sweep has deleted beyond the count in the request's outcome. `None` if the outcome already
-    /// had the full count.
+    /// The number of records that the sweep has deleted and that the request's outcome did not count. `None` if the
+    /// outcome already counted all records.
     pub uncounted: Option<u64>,
     pub task: SweepTask,
 }
@@ -111,8 +112,8 @@ impl Sweeps {
         self.deleting.contains(topic)
     }
 
-    /// Returns how many records the sweeps of the request at `log_index` have deleted. The request's own outcome does
-    /// not count these records. Returns `None` until the sweeps have finished.
+    /// Returns how many records the sweeps of the request at `log_index` have deleted, in addition to the count in the
+    /// request's outcome. Returns `None` until the sweeps have finished.
     pub(super) fn uncounted_deletions(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended
@@ -130,8 +131,8 @@ impl Sweeps {
         }
     }
 
-    /// Returns whether `topic` already has a sweep with this kind of task. Makes an existing `Unwanted` or `Ended` task run
-    /// again from the start.
+    /// Returns whether `topic` already has a sweep with the same kind of task as `task`. If so, an `Unwanted` task is
+    /// given a second pass, and an `Ended` task restarts from offset 0.
     pub(super) fn rerun_if_queued(&mut self, topic: &str, task: &SweepTask) -> bool {
         let is_same =
             |sweep: &&mut Sweep| *sweep.topic == *topic && discriminant(&sweep.task) == discriminant(task);

@@ -1,5 +1,6 @@
 //! A topic's *table* has one *row* for each *tracked* record, such as a record with a key or a time to live. Only
-//! tracked records can be deleted from the middle of a topic, so only they need memory for each record.
+//! tracked records can be deleted from the middle of a topic. Other records therefore need no row, and use no memory of
+//! their own.
 //!
 //! A *lasting* row never expires. A *released result* is a job's result in the topic `results.<queue>`. `table/row.rs`
 //! defines *light* rows.
@@ -43,7 +44,8 @@ pub struct RowTable {
     rows: PackedList<7, false>,
     keys: Keys,
     lanes: Vec<lanes::LaneIndex>,
-    /// Whether any row has ever had `DeliveryTerms`. The flag only avoids lookups, so it may differ between nodes.
+    /// Whether any row has ever had `DeliveryTerms`. While it is false, lookups of those terms are skipped. The flag
+    /// affects no result, so it does not have to match between nodes.
     has_terms: bool,
     /// An index of the rows by priority. `None` until a row has a priority.
     priorities: Option<Box<priorities::PriorityIndex>>,
@@ -57,14 +59,14 @@ pub struct RowTable {
     key_bytes: u64,
     /// The next offset that the sweep checks after `keep_per_key` was lowered. `None` if no such sweep is running.
     pub(super) sweep_offset: Option<u64>,
-    /// Sealed index segments contain the rows up to this offset.
+    /// The highest offset whose row has been saved in a sealed index segment. Later rows are not saved yet.
     saved_offset: u64,
     /// The offsets of rows that were deleted after an earlier checkpoint had saved them. The next checkpoint must
     /// record these deletions. Deletions at the topic's start are not listed.
     removed: Vec<u64>,
     /// The offsets that the current `Topics::edit` has deleted from the middle of the topic.
     pub(super) dropped: Vec<u64>,
-    /// The number of dropped rows that were replaced by newer records of their keys.
+    /// How many of the dropped rows were deleted because a newer record with the same key replaced them.
     pub(super) displaced: u64,
     /// All rows below this offset have [`Life::Lasting`].
     lasting_below: u64,
@@ -164,8 +166,8 @@ impl RowTable {
         self.expiries.first().copied()
     }
 
-    /// After `keep_per_key` was lowered to `keep`, a sweep visits all rows and deletes the surplus records of each key.
-    /// This function does one step of that sweep: it visits one row. Returns false if no sweep is in progress.
+    /// Visits the next row of the sweep that starts when `keep_per_key` is lowered to `keep`. The sweep visits all
+    /// rows, and deletes the surplus records of each key. Returns false if no sweep is in progress.
     pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
         let Some(offset) = self.sweep_offset else {
             return false;
@@ -201,8 +203,8 @@ impl RowTable {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // Keep `lasting_below` at or below this row's offset. A new row can lie below it while checkpoints are loaded:
-        // if an old row's date was corrected, a later checkpoint contains that row again.
+        // Lower `lasting_below` if this row lies below it. That can happen while checkpoints are loaded: after the date
+        // of an old row is corrected, a later checkpoint contains that old row again.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.skip_non_expiring_rows();
@@ -254,8 +256,8 @@ impl RowTable {
             }
             self.rows.push(row.packed_numbers(key_id(numbers)));
         }
-        // The next checkpoint must save all rows again, starting at `unsaved`, the first changed row. Rows that an
-        // earlier checkpoint has saved are also listed in `removed`, so that their old versions are discarded.
+        // Make the next checkpoint save all rows from `unsaved`, the first changed row, on. An earlier checkpoint has
+        // already saved some of these rows. Add those to `removed`, so that loading discards their old versions.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
@@ -266,8 +268,8 @@ impl RowTable {
         self.lasting_rows > 0
     }
 
-    /// Returns the oldest row that can expire, by skipping the lasting rows at the table's start. Call this only if the
-    /// table starts with a lasting row.
+    /// Returns the oldest row that can expire. Skips the *lasting* rows, which never expire, at the table's start. Call
+    /// this only if the table starts with a lasting row.
     pub(super) fn first_expiring(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }

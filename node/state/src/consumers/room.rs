@@ -1,7 +1,8 @@
-//! The limits that all consumers share: for jobs that could run, for retrying jobs, and for the errors of workers.
+//! Three cluster-wide limits that all consumers share: the number of pending jobs that could run, the number of
+//! retrying jobs, and the bytes of workers' error texts.
 //!
-//! Pending jobs and their errors take memory on every node, so their sums are bounded. A consumer with few pending jobs or
-//! errors keeps a small allowance when others have used up the shared limit.
+//! The limits exist because pending jobs and their errors use memory on every node. Each consumer has a small allowance
+//! of pending jobs and errors, even when other consumers have used up the shared limit.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,9 @@ const GUARANTEED_PENDING: u64 = 1_000;
 /// The cluster's limit of retrying jobs. At the limit, the groups with the most retrying jobs stop delivering new jobs.
 /// At 1.5 times the limit, every group with at least [`GUARANTEED_PENDING`] retrying jobs also stops.
 const MAX_RETRYING: u64 = 2_000_000;
-/// The bucket width of the histogram that ranks groups by their retrying jobs. A count is rounded down to a multiple of
-/// `BUCKET_WIDTH`, or to a power of two if the count is below `BUCKET_WIDTH`.
+/// Groups are ranked by their number of retrying jobs, with a histogram. This is the histogram's bucket width. A count
+/// is rounded down to a multiple of `BUCKET_WIDTH`. A count below `BUCKET_WIDTH` is rounded down to a power of two
+/// instead.
 const BUCKET_WIDTH: u64 = 1_024;
 /// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
 /// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
@@ -36,7 +38,8 @@ pub(crate) struct SharedLimitUsage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TotalLimitUsage {
     sum: SharedLimitUsage,
-    /// A histogram: maps a rounded number of retrying jobs to the number of groups that have this many.
+    /// A histogram of the groups. The key is a rounded count of retrying jobs, and the value is the number of groups
+    /// with that count.
     steps: BTreeMap<u64, usize>,
 }
 
@@ -99,8 +102,8 @@ impl TotalLimitUsage {
 }
 
 impl SharedCapacity {
-    /// Returns how many more records may become pending in a consumer. `load` is its current use, and `max_pending` its
-    /// own limit.
+    /// Returns how many more records a consumer can make pending, under both the shared limits and its own limit
+    /// `max_pending`. `load` is the consumer's current use of the shared limits.
     pub(crate) fn capacity_for_new_jobs(self, load: SharedLimitUsage, max_pending: u64) -> u64 {
         if load.retrying >= self.retrying {
             return 0;
@@ -109,8 +112,8 @@ impl SharedCapacity {
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Like [`Self::capacity_for_new_jobs`], for a consumer with lanes. When the limit of retrying jobs is reached, lanes with few
-    /// retrying jobs may still start new jobs.
+    /// Like [`Self::capacity_for_new_jobs`], for a consumer with lanes. If `spares_lanes` is set, the limit of retrying
+    /// jobs does not stop the whole consumer: lanes with few retrying jobs can still start new jobs.
     pub(crate) fn capacity_for_lanes(self, load: SharedLimitUsage, max_pending: u64) -> LaneCapacity {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
         LaneCapacity {

@@ -8,12 +8,12 @@ use crate::{KeyOffsets, Row, Topic};
 /// [`MAX_KEYS`] in total.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
-/// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. Even with expensive filters,
-/// a step is allowed at least [`FEWEST_VISITS`] records.
+/// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. However expensive the
+/// filters are, the budget never limits a step to fewer than [`FEWEST_VISITS`] records.
 const SEARCH_STEP_BUDGET: u64 = 1 << 20;
 const FEWEST_VISITS: usize = 64;
 
-/// The records of a stream that a consumer or a request wants.
+/// Describes which records of a stream a consumer or a request wants.
 #[derive(Clone, Copy, Debug)]
 pub struct Selector<'a> {
     /// The name of the stream.
@@ -28,7 +28,7 @@ pub struct Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
-    /// Selects all records with these subjects.
+    /// Creates a selector for all records of `stream` whose subjects match `filters`.
     pub fn for_subjects(stream: &'a str, filters: &'a [Pattern]) -> Self {
         Self {
             stream,
@@ -42,7 +42,8 @@ impl<'a> Selector<'a> {
         self.filters.is_empty() || self.filters.iter().any(|filter| filter.matches(subject))
     }
 
-    /// Returns how many records one step of a search may visit: `most`, or fewer if the filters are many or long.
+    /// Returns the maximum number of records to visit in one step of a search: `most`, or fewer if the filters are many
+    /// or long.
     pub fn max_visits(&self, most: usize) -> usize {
         Self::max_visits_for(self.filters, most)
     }
@@ -84,8 +85,8 @@ impl<'a> Selector<'a> {
                 && (self.matches_without_key() || topic.count_untracked(from..u64::MAX) == 0))
     }
 
-    /// Returns the offset to which a search at `from` can skip without missing a wanted record. If the filters match
-    /// few keys, this is the next record with one of those keys. Otherwise it is `from`.
+    /// Returns the offset where a search should resume, so that it skips only unwanted records after `from`. If the
+    /// filters match few keys, returns the offset of the next record with one of those keys. Otherwise returns `from`.
     pub fn skip_unwanted(&self, topic: &Topic, from: u64) -> u64 {
         let end = topic.high_watermark + 1;
         let most = usize::try_from(end.saturating_sub(from) / RECORDS_PER_KEY)
@@ -152,7 +153,8 @@ impl<'a> Selector<'a> {
         (key, is_wanted.then(|| bytes().unwrap_or(0)))
     }
 
-    /// Counts the wanted records of one matching key, from the offset `from` on.
+    /// Counts the wanted records of one key, from the offset `from` on. `versions` lists the offsets of that key's
+    /// records. The caller has checked that the key matches the filters.
     pub fn count_wanted(&self, versions: &KeyOffsets, from: u64) -> u64 {
         let has_newest =
             from < self.newest_below && versions.within(from..self.newest_below).next().is_some();

@@ -96,7 +96,7 @@ impl GroupFixture {
         self.state.apply(LogId { term: 1, index }, 1, change).outcomes
     }
 
-    /// Applies records, and then empty entries while a dispatch is due, like the leader.
+    /// Applies `records`. Then imitates the leader, and applies empty entries for as long as a dispatch is due.
     fn apply(&mut self, records: Vec<Record>) -> Vec<PublishOutcome> {
         let clock_ms = self.clock_ms;
         let outcomes = self.change(&Change::Records(Batch { clock_ms, records }));
@@ -200,7 +200,7 @@ impl GroupFixture {
         });
     }
 
-    /// Returns the offset and the attempt of each record of a holder.
+    /// Returns `(offset, attempt)` for each record that the member or pull `token` holds.
     fn held_records(&self, token: u64) -> Vec<(u64, u64)> {
         let grants = self
             .group()

@@ -22,12 +22,12 @@ use wiber_protocol::jobs::JobState;
 use super::job::{EndReason, Failure, LOSSES_TO_ISOLATE, LaneId, PendingJob, PendingPlace, StepUse};
 use crate::mutant::{self, Mutant};
 
-/// Something that happens to a pending job. Each `due_ms` is the time of the replicated clock from which the job can be delivered
-/// again, or becomes a dead letter if it has had its last attempt.
+/// An event that changes a pending job. Each `due_ms` is a time of the replicated clock. From that time on, the job can
+/// be delivered again. If the job has had its last attempt, it becomes a dead letter at that time instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition<'a> {
-    /// An attempt begins. A NATS consumer tracks no holders, so there `holder` is 0, and the job is scheduled for
-    /// redelivery at its deadline `due_ms`.
+    /// An attempt begins. A NATS consumer tracks no holders, so it sets `holder` to 0 and schedules the job for
+    /// redelivery at the deadline `due_ms`.
     Delivered {
         delivery: u64,
         holder: u64,
@@ -36,7 +36,7 @@ pub(crate) enum Transition<'a> {
 
     // The following transitions are answers from a worker.
     Acknowledged,
-    /// The job has failed, and may be tried again.
+    /// The worker reports a failure. The job is retried at `due_ms` if it has attempts left.
     Nacked {
         due_ms: u64,
     },
@@ -50,7 +50,7 @@ pub(crate) enum Transition<'a> {
     Deferred {
         due_ms: u64,
     },
-    /// Like `Deferred`, but the job sleeps until it is `Woken`, at the latest at `due_ms`.
+    /// Like `Deferred`, but the job sleeps until a `Woken` transition. It is woken at `due_ms` at the latest.
     Slept {
         due_ms: u64,
     },
@@ -59,7 +59,8 @@ pub(crate) enum Transition<'a> {
     Extended {
         due_ms: u64,
     },
-    /// Like `Extended`, for a job whose attempt seemed to be over. The job counts as running again.
+    /// Like `Extended`, but the extension arrives after the attempt has timed out or its member has left. The job
+    /// counts as running again.
     Revived {
         due_ms: u64,
     },
@@ -74,14 +75,14 @@ pub(crate) enum Transition<'a> {
         due_ms: u64,
         is_isolated: bool,
     },
-    /// The worker's connection has ended. The job may be the cause.
+    /// The worker's connection has ended during the attempt. The job might have crashed the worker.
     Crashed {
         due_ms: u64,
     },
     /// The delivery has reached no worker, so the attempt does not count.
     Unsent,
-    /// The member that held the job was removed from the group. The worker may still be running, so the job counts as
-    /// running and its receipt stays valid.
+    /// The member that held the job was removed from the group. The worker might still be processing the job, so the
+    /// job counts as running and its receipt stays valid.
     Orphaned {
         due_ms: u64,
     },
@@ -105,7 +106,7 @@ pub(crate) enum Transition<'a> {
     /// [`StepUse::SetAside`]). `Recalled` undoes this.
     SetAside,
     Recalled,
-    /// The job is no longer isolated, so it may again share a worker with other jobs.
+    /// The job is no longer isolated, so it can share a worker with other jobs again.
     Cleared,
     /// The job must wait, because another job holds the lock of the same key.
     Queued,
@@ -113,9 +114,9 @@ pub(crate) enum Transition<'a> {
     Unqueued {
         due_ms: u64,
     },
-    /// A sleeping job stops holding the lock of its key, or waiting for that lock.
+    /// A sleeping job releases its key's lock, or stops waiting for that lock.
     Unlocked,
-    /// The job is due, and waits until its lane is served.
+    /// The job is due. It moves into its lane, and waits there for the lane's turn.
     Ready,
     /// The job is taken away from its holder, or out of its lane's list of due jobs. Nothing else about the job
     /// changes.
@@ -139,9 +140,9 @@ pub(crate) enum Transition<'a> {
         letter: u64,
         parks: bool,
     },
-    /// A dead job stops blocking (parking) its key. The job stays dead.
+    /// A dead job that kept its key locked (a *parked* job) releases the key. The job stays dead.
     Unparked,
-    /// A message has had its last attempt in a NATS consumer without dead letters.
+    /// A NATS consumer without dead letters stops redelivering the message, because its last attempt is over.
     GivenUp,
     /// The job ends in the given state without a worker's answer to it, for example because it is cancelled or deleted.
     Ended(JobState),
@@ -164,8 +165,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns whether this transition leaves the job where it is listed: with its holder, or among its lane's due
-    /// jobs. All other transitions remove the job from those lists.
+    /// Returns whether the job stays in its current list after this transition: its holder's jobs, or its lane's due
+    /// jobs. If false, the job is removed from that list.
     pub(crate) fn stays_listed(self) -> bool {
         matches!(
             self,
@@ -180,8 +181,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns the final state under which the ledger counts the job after this transition. Returns `None` if the
-    /// transition adds nothing to the ledger.
+    /// Returns the state that the ledger records for a job that ends with this transition, such as `Done` for
+    /// `Acknowledged`. Returns `None` if the transition adds nothing to the ledger.
     pub(crate) fn final_state(self) -> Option<JobState> {
         match self {
             Self::Acknowledged => Some(JobState::Done),

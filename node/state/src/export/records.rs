@@ -26,10 +26,11 @@ use crate::{
     shift::TimeShift,
 };
 
-/// A batch ends at this size or at [`max_batch_records`], so that other clients wait only briefly behind it.
+/// A batch ends at this size or at [`max_batch_records`]. Small batches keep a restore from delaying the writes of
+/// other clients for long.
 const BATCH_BYTES: usize = 256 << 10;
-/// The longest gap in a topic's offsets that is bridged with filler records. At a longer gap, a new batch begins
-/// instead.
+/// A gap in a topic's offsets is bridged with filler records if it is at most this long. After a longer gap, the export
+/// starts a new batch instead.
 const MAX_FILLER_RECORDS: u64 = if cfg!(test) { 2 } else { 64 };
 
 fn max_batch_records() -> usize {
@@ -118,7 +119,7 @@ impl Export {
         )
     }
 
-    /// Sends the rest of the restore, after the cluster has applied the record from `begin`.
+    /// Sends the rest of the restore. Call it after the cluster has applied the record from `begin_record`.
     pub fn send<C: RestoreIo>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
         let (state, queues) = (&self.state, self.queues());
         let joins =
@@ -301,7 +302,8 @@ impl<C: RestoreIo> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds a card and then its notes. `carrying` wraps the packed card in a record of the restore.
+    /// Adds the restore records for `card`: first the card itself, then its notes. The callback `carrying` builds the
+    /// record that contains the packed card.
     fn add_card(
         &mut self,
         queue: &Arc<str>,

@@ -1,11 +1,11 @@
 //! Prevents late retries from storing a message twice.
 //!
-//! A node remembers the id of each message for a limited time, the dedup window. After that, a retry would look like a
-//! new message. So the node also remembers, for each producer and topic, the highest message number whose id it has
-//! forgotten. It refuses unknown ids up to that number.
-//!
-//! The client library numbers the messages of each producer: `e4db4a4bdd913d3d-17` is message 17 of the producer
+//! The client library numbers the messages of each producer: the id `e4db4a4bdd913d3d-17` is message 17 of the producer
 //! `e4db4a4bdd913d3d`.
+//!
+//! A node remembers each id only for a limited time, the dedup window. After that, a retry would look like a new
+//! message. So for each producer and topic, the node also stores the highest message number that has left the window.
+//! If that number is 17, the node refuses every unknown id with a number up to 17.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -32,7 +32,7 @@ pub(crate) fn split_numbered_id(id: &str) -> Option<(&str, u64)> {
     (number < 1 << 63).then_some((producer, number))
 }
 
-/// The highest forgotten message number of each producer in each topic.
+/// For each producer and topic, the highest message number that has left the dedup window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForgottenIds {
     producers: HashMap<Producer, Entry>,
@@ -51,8 +51,8 @@ struct Entry {
 }
 
 impl ForgottenIds {
-    /// Returns whether the id of `producer`'s message `number` may have been forgotten. If so, the message could be a
-    /// duplicate that can no longer be detected.
+    /// Returns whether `number` is at or below the highest message number of `producer` that has left the dedup window.
+    /// If so, the node can no longer tell whether the message is a duplicate.
     pub(crate) fn may_have_forgotten(&self, producer: Producer, number: u64) -> bool {
         self.producers
             .get(&producer)
@@ -90,7 +90,8 @@ impl ForgottenIds {
         self.producers.len() * BYTES_PER_PRODUCER
     }
 
-    /// Encodes the producers in the order of their last updates, which [`Self::read`] restores.
+    /// Encodes the producers, least recently updated first. [`Self::read`] relies on this order to restore the order of
+    /// eviction.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         put_varint(out, self.producers.len() as u64);
         for producer in self.oldest_first.values() {

@@ -1,5 +1,5 @@
 //! Remembers *long ids*: the message ids of streams whose duplicate window is longer than the cluster's dedup window.
-//! They are stored separately, so that the ids of other topics cannot displace them.
+//! Long ids are stored outside the dedup window, so that the ids of other topics cannot evict them.
 
 use std::collections::BTreeMap;
 

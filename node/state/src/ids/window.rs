@@ -46,7 +46,8 @@ impl Default for WindowLimits {
 }
 
 pub(crate) type Key = [u64; 2];
-/// This bit is set in the second word of a key if the word contains a sequence number.
+/// A `Key` consists of two 64-bit words. This bit is set in the second word if that word holds the id's sequence number
+/// rather than more hash bits.
 const NUMBERED_FLAG: u64 = 1 << 63;
 
 /// A remembered message id, and the data that is needed to detect and answer a retry.
@@ -92,7 +93,8 @@ pub struct DedupWindow {
     limits: WindowLimits,
     /// The remembered ids, oldest first.
     queue: VecDeque<RememberedId>,
-    /// The number of the oldest id in the queue. Ids are numbered from 0, in the order in which they were added.
+    /// How many ids have left the queue so far. Ids are numbered from 0 as they are added, so this is also the number
+    /// of the oldest id in the queue.
     forgotten: u64,
     /// Maps the key of each id in the queue to the id's number. The map is split into several tables, to keep each
     /// rehash short.
@@ -109,8 +111,9 @@ impl DedupWindow {
         }
     }
 
-    /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Returns `None`
-    /// for a new id. `scope` separates the topic's ids from those of a deleted topic with the same name.
+    /// Checks `record` for a duplicate id. Returns `None` if the id is new. Returns the outcome to report if the id is
+    /// in the window, or is so old that it could have left the window. `scope` separates the topic's ids from the ids
+    /// of a deleted topic with the same name.
     ///
     /// # Panics
     /// In a build for tests, if the record is a message of a stream.
@@ -165,8 +168,8 @@ impl DedupWindow {
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
-        // The key may already be in the table: a stream with a shorter duplicate window accepts an id again while the
-        // id is still in the queue. In that case, overwrite the table's entry, so that a lookup finds the newest
+        // The key can already be in the table. A stream with a shorter duplicate window accepts an id again while the
+        // first occurrence is still in the queue. Overwrite the table's entry, so that a lookup finds the newest
         // occurrence.
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_index(id.key)]
@@ -188,8 +191,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns when `expire` should next run, by the replicated clock: as soon as more than `EXPIRY_BATCH_IDS` ids have
-    /// expired. Forgetting many more ids in one call would cause a noticeable pause.
+    /// Returns the time of the replicated clock when more than `EXPIRY_BATCH_IDS` ids will have expired. `expire`
+    /// should run by then, because removing many more ids in one call would cause a noticeable pause.
     pub fn due_ms(&self) -> Option<u64> {
         const EXPIRY_BATCH_IDS: usize = 32_768;
         let id = self.queue.get(EXPIRY_BATCH_IDS)?;
@@ -302,8 +305,8 @@ fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// Hashes the parts of a record that must be identical in a retry. The hash leaves out what a retry may change:
-/// conditions such as `expect_key`, and the other records of an atomic batch.
+/// Hashes the parts of a record that must be identical in a retry. Leaves out the parts that a retry is allowed to
+/// change: conditions such as `expect_key`, and the other records of an atomic batch.
 pub(crate) fn content_hash(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {

@@ -12,11 +12,11 @@ use super::{Index, SealedSegment};
 pub enum IndexFileJob {
     /// Write the file of a sealed segment.
     Save(Arc<SealedSegment>),
-    /// Write a snapshot of the state as it was after the log entry `at`. Then delete the log and the index up to this
-    /// entry.
+    /// Write a snapshot of the state as it was after the log entry `at`. Then delete the log and the index up to that
+    /// entry. This deletion is called a *cut*.
     ///
-    /// This job goes to the front of the queue, because it frees disk space. It replaces a waiting job of the same
-    /// kind.
+    /// A `Cut` goes to the front of the queue, because it frees disk space. It replaces any `Cut` that is still
+    /// waiting.
     Cut {
         at: LogId,
         /// The index of the log entry that decided the cut. See [`crate::UpkeepState::cut_entry`].
@@ -38,9 +38,9 @@ impl IndexFileJob {
 
     /// Returns the index of the log entry that must be on disk before this index job begins.
     ///
-    /// If the job began earlier, a power failure could do harm in two ways. A saved segment could refer to entries that
-    /// the log has lost. And a cut could have deleted records before their copies, which cleaning appends to the log,
-    /// reached the disk.
+    /// Without this wait, a power failure could do harm in two ways. After a `Save`, the saved segment could refer to
+    /// entries that the log has lost. After a `Cut`, records could be lost: cleaning appends copies of them to the log,
+    /// and the cut could delete the originals before the copies reach the disk.
     pub fn needed_entry(&self) -> Option<u64> {
         match self {
             Self::Cut {
@@ -90,7 +90,8 @@ impl Index {
         saves.flat_map(IndexFileJob::segments)
     }
 
-    /// Puts `job` at the front of the queue. Used for a job that a restart may have interrupted.
+    /// Puts `job` at the front of the queue. At startup, the node uses this to repeat its last cut, in case it stopped
+    /// in the middle of that cut.
     pub fn push_job_front(&mut self, job: IndexFileJob) {
         self.jobs.push_front(job);
     }

@@ -1,7 +1,7 @@
 //! Looks up log entries by log index or by Lamport time.
 //!
-//! For an entry in a sealed segment, the result is only the segment. The caller searches the segment, because this may
-//! need a read from disk.
+//! If the entry is in a sealed segment, a lookup returns only the segment. The caller then searches that segment,
+//! because the search can require a read from disk.
 
 use super::{EntryNote, Index, Tables};
 use crate::SegmentMeta;
@@ -36,7 +36,8 @@ pub enum EntryLookup {
 }
 
 impl Index {
-    /// Returns the log index of the oldest entry that is not deleted, or that of the next entry if there is none.
+    /// Returns the log index of the oldest entry that is not deleted. If no entry is left, returns the index that the
+    /// next entry will have.
     pub fn first_index(&self) -> u64 {
         self.segments
             .front()

@@ -20,7 +20,7 @@ pub(crate) struct RecentRun {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentTopics {
     rows: VecDeque<RecentRun>,
-    /// Rows before this log index may be missing.
+    /// The list is complete from this log index on. Earlier entries can be missing from `rows`.
     from: u64,
 }
 

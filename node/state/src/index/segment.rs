@@ -76,12 +76,14 @@ pub(crate) struct GrowingSegment {
     pub first_index: u64,
     pub bytes: u64,
     pub weight: u64,
-    /// How many of `bytes` belong to topics without settings, and so count for the cluster's `retention`.
+    /// The part of `bytes` that counts towards the cluster's `retention` limit: the bytes of topics without settings of
+    /// their own.
     pub retained_bytes: u64,
-    /// How far cleaning had come when this segment began: the index of the first log entry whose live records were not
-    /// copied yet.
+    /// The position of cleaning when this segment began. It is the index of the first log entry whose live records
+    /// cleaning had not copied yet.
     pub uncleaned: u64,
-    /// Whether the newest entry is a seal, by which the leader ends the segment early.
+    /// Whether the newest entry is a *seal* entry. The leader appends a seal entry to end the segment before it is
+    /// full.
     pub is_ended: bool,
 
     /// The number of rows that this segment's records have added to the tables of topics (`table.rs`).
@@ -89,7 +91,7 @@ pub(crate) struct GrowingSegment {
     pub recent: RecentTopics,
     /// For each log entry, the Lamport time of the last record before the entry.
     lamport_before: Vec<u64>,
-    /// `(log index, position in the batch)` for each record that was given no offset.
+    /// `(log index, position in the batch)` for each rejected record. A rejected record has no offset.
     rejected: Vec<(u64, u32)>,
 }
 
@@ -151,14 +153,15 @@ impl GrowingSegment {
         })
     }
 
-    /// Finds the first record after the Lamport time `lamport`, and returns the log index of its entry. Returns the
-    /// last entry if there is no such record yet, and `None` if the record is in an earlier segment.
+    /// Returns the log index of the entry that contains the first record after the Lamport time `lamport`. If no later
+    /// record exists yet, returns the index of the last entry. Returns `None` if the record is in an earlier segment.
     pub(crate) fn entry_after(&self, lamport: u64) -> Option<u64> {
         let beyond = self.lamport_before.partition_point(|before| *before <= lamport);
         Some(self.first_index + beyond.checked_sub(1)? as u64)
     }
 
-    /// Encodes the tables of the segment. `runs` contains the first offset and the log index of each run.
+    /// Encodes the tables of the segment. `runs` yields `(first offset, log index)` for each *run*, which is the
+    /// records of one topic in one log entry.
     pub(crate) fn tables(&self, runs: impl ExactSizeIterator<Item = (u32, u64)>) -> Tables {
         let size = self.lamport_before.len() * NOTE_BYTES
             + self.rejected.len() * REJECTED_BYTES
@@ -258,7 +261,7 @@ impl Tables {
             .collect()
     }
 
-    /// Returns a topic's runs from the log entry `log_index` on.
+    /// Returns a topic's runs from the log entry `log_index` on. A *run* is the topic's records in one log entry.
     pub(crate) fn runs_from(&self, range: SegmentRange, log_index: u64) -> impl Iterator<Item = Run> {
         let (rows, run) = (self.rows(range.runs), move |row| {
             self.run_at_row(row, range.base_offset)
@@ -340,8 +343,8 @@ pub struct SealedSegment {
     pub meta: SegmentMeta,
     pub delta: Delta,
     pub tables: Tables,
-    /// The ids of this segment's messages that are still remembered at the end of the segment, oldest first. They are
-    /// needed to detect duplicates.
+    /// The message ids that this segment added and that are still in the dedup window at the segment's end, oldest
+    /// first. They are saved so that a restarted node still detects duplicates.
     pub ids: Vec<RememberedId>,
     /// [`Self::snapshot_bytes`] without the checkpoint.
     pub bytes_after_checkpoint: u64,

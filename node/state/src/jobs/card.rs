@@ -1,5 +1,5 @@
 //! The card of one job: its id, attempts, steps and end. A card does not say whether an open job is waiting, running or
-//! retrying; only the queue's group knows that. A *register* holds the cards of one queue.
+//! retrying. That state is stored in the queue's group. A *register* holds the cards of one queue.
 
 use wiber_protocol::{
     codec::Compact,
@@ -15,11 +15,11 @@ use super::{
 };
 use crate::delayed::DueTime;
 
-/// The minimum time for which the id, state and result of an ended job are kept.
+/// The id, state and result of an ended job are kept for at least this long.
 const MIN_KEEP_MS: u64 = 60_000;
 
-/// The position of a card within its queue. A delayed job has no offset yet, so it gets a `Delayed` number. Its card
-/// moves to `Offset` when the delay ends.
+/// The position of a card within its queue, normally the job's offset. A delayed job has no offset yet, so its card is
+/// stored under a `Delayed` number. When the delay ends, the card moves to an `Offset` slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Slot {
     Offset(u64),
@@ -41,13 +41,13 @@ pub(crate) struct Card {
     pub keep_result_ms: u64,
     pub runs: Vec<StoredAttempt>,
     pub end: Option<JobEnd>,
-    /// For a job whose delay has ended: `(the slot number that its card had while delayed, milliseconds from the
-    /// enqueue until the job got its offset)`.
+    /// `(delayed slot number, wait in milliseconds)`, set when the job's delay ends. The slot number is the card's
+    /// former `Slot::Delayed`. The wait lasts from the enqueue until the job received its offset.
     pub release: Option<(u64, u64)>,
     pub claim: Option<UniqueClaim>,
     /// The offset of the job's newest dead letter.
     pub letter: Option<u64>,
-    /// The steps and the signals, in the order in which they were stored.
+    /// The job's steps and signals, oldest first.
     pub steps: Vec<StoredStep>,
     pub progress: Option<ReportedProgress>,
     pub parent: Option<ParentLink>,
@@ -74,8 +74,8 @@ pub(crate) struct JobEnd {
     pub clock_ms: u64,
     pub date_ms: u64,
     pub result: StoredResult,
-    /// The hash of a done job's key. It lets a purge of that key find the result even after the job's message is
-    /// deleted.
+    /// The hash of a done job's key. A purge of that key uses the hash to find the job's result, even after the job's
+    /// message is deleted.
     pub key: Option<u64>,
     pub cancellation: Cancellation,
     pub crash: Option<CrashMark>,
@@ -87,7 +87,7 @@ pub(crate) enum Cancellation {
     /// There are no details, or the job has ended in another way.
     #[default]
     Plain,
-    /// The job with this id has replaced the job before its start.
+    /// A newer job replaced this job before it started. The value is the newer job's id.
     ReplacedBy(String),
     /// The worker must kill the handler's process. Cards have this variant from log format 6 on.
     Kill,
@@ -102,13 +102,13 @@ impl Cancellation {
     }
 }
 
-/// Marks a job that died by a crash or timeout. The mark stays until a worker has reported the death to its
-/// application.
+/// Marks a job that became dead through a crash or timeout. A worker must claim the job and report the death to its
+/// application. The mark stays until that report is done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CrashMark {
     /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
-    /// When another worker may claim the job to report its death, by the replicated clock.
+    /// The time of the replicated clock from which the next worker can claim the job and report its death.
     pub due_ms: u64,
 }
 
@@ -119,13 +119,13 @@ pub enum StoredResult {
     None,
     /// The result is the note at this offset of the hidden topic.
     Note(u64),
-    /// The result is at this offset of `results.<queue>`, where older libraries expect it. It may have expired.
+    /// The result is the record at this offset of `results.<queue>`, where older libraries expect it. That record can
+    /// expire while the card still exists.
     Released(u64),
     /// The result was dropped, because storing it in `results.<queue>` would have exceeded a limit.
     NoRoom,
-    /// Like `Note`, for a job whose result is the empty body. It needs a variant of its own, because under `Note` an
-    /// empty body means that the result is missing, and the note only says why. Cards have this variant from log format
-    /// 6 on.
+    /// Like `Note`, for a job whose result is an empty body. `Note` cannot express this: there, an empty body means
+    /// that the result is missing, and the note only gives the reason. Cards have this variant from log format 6 on.
     EmptyNote(u64),
 }
 
@@ -139,7 +139,8 @@ pub(crate) struct UniqueClaim {
     pub series_ms: u64,
     /// From this time on, the job counts as started, so a new job no longer replaces it.
     pub deadline_ms: Option<u64>,
-    /// Set while the job waits for an earlier job with the same name to end. The value is the job's own due time.
+    /// Set while the job is held back until an earlier job with the same unique name ends. The value preserves the
+    /// job's own due time.
     pub held: Option<DueTime>,
 }
 
@@ -166,8 +167,8 @@ pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
 }
 
 impl Slot {
-    /// Returns the serial of a job whose card was created in this slot. Offsets give even serials, and delayed slots
-    /// odd ones.
+    /// Returns the *serial* (identifying number) of a job whose card was created in this slot. The serial is even for
+    /// `Slot::Offset` and odd for `Slot::Delayed`, so the two kinds never collide.
     pub(crate) fn serial(self) -> u64 {
         serial_at(self.number()) + u64::from(self.offset().is_none())
     }
@@ -222,11 +223,11 @@ impl Card {
         self.end.as_ref().map(|end| end.state)
     }
 
-    /// Returns when the job ended, by the replicated clock. Returns `None` if the job is open, or if its card is still
-    /// needed. A card is needed in three cases:
+    /// Returns when the job ended, by the replicated clock, if its card can be removed. Returns `None` if the job is
+    /// open, and in three cases where an ended job still needs its card:
     ///
-    /// - The job is dead, and an operator may inspect it.
-    /// - The job is a child whose parent needs it.
+    /// - The job is dead, and an operator might want to inspect it.
+    /// - The job is a child, and its parent still needs it.
     /// - The job is cancelled but still runs, so it must keep its unique name.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
@@ -242,8 +243,8 @@ impl Card {
         )
     }
 
-    /// Returns the hash of the unique name that the job holds. A dead job holds no name, but keeps its `claim` for a
-    /// retry.
+    /// Returns the hash of the unique name that the job has locked. Returns `None` for a dead job: it has released the
+    /// name, and keeps `claim` only in case it is retried.
     pub(crate) fn claimed_name(&self) -> Option<(u64, u64)> {
         self.claim
             .filter(|_| self.state() != Some(JobState::Dead))
@@ -267,9 +268,9 @@ impl Card {
         date_ms.saturating_sub(self.enqueued_ms)
     }
 
-    /// Records the outcome of the last attempt. A worker's answer overwrites an earlier outcome, because a worker can
-    /// still answer after a timeout. Returns `(outcome, duration in milliseconds)`, unless the attempt had already
-    /// ended.
+    /// Records the outcome of the last attempt. Returns `(outcome, duration in milliseconds)`, or `None` if the attempt
+    /// had already ended. A worker can still answer after a timeout, and its answer then overwrites the recorded
+    /// outcome.
     pub(crate) fn end_attempt(
         &mut self,
         outcome: AttemptOutcome,

@@ -30,7 +30,8 @@ struct Indexes {
     /// The pages, sorted by the `finished_ms` of their [`PageTimers`]. `by_due` sorts them by `due_ms`.
     by_finish: BTreeSet<(u64, PageKey)>,
     by_due: BTreeSet<(u64, PageKey)>,
-    /// The cards, indexed by unique name. This and the next three indexes each use one field of [`IndexedValues`].
+    /// Finds cards by the hash of their unique name. `names`, `keys`, `letters` and `crashes` each index one field of
+    /// [`IndexedValues`].
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
@@ -44,7 +45,8 @@ struct Indexes {
     bytes: usize,
 }
 
-/// The values under which a card is indexed and counted. Each edit compares the old values with the new ones.
+/// The fields of a card that the indexes and counters use. An edit computes them before and after the change, to find
+/// out which indexes need an update.
 #[derive(Clone, Copy, Default)]
 struct IndexedValues {
     name: Option<(u64, u64)>,
@@ -52,12 +54,12 @@ struct IndexedValues {
     /// `(register number, offset of the dead letter)`. The fields `name` and `key` omit the register number, because it
     /// is part of their hashes.
     letter: Option<(u64, u64)>,
-    /// For an unreported crash: `(register number, time from which a worker may claim it)`.
+    /// Set if the job died by a crash or timeout that no worker has reported yet. The value is `(register number,
+    /// earliest time for a worker to claim the report)`.
     crash: Option<(u64, u64)>,
-    /// How much the card counts towards `max_ended_jobs`: 1 for the card and 1 for each step, because steps take memory
-    /// too.
+    /// The card's weight towards `max_ended_jobs`: 1 for the card plus 1 for each step, because steps use memory too.
     ///
-    /// While the card cannot be removed yet, this field is 0. The card's steps then count in `open_steps`.
+    /// The weight is 0 until the card can be removed. Until then, the card's steps count in `open_steps` instead.
     finished: u64,
     open_steps: u64,
 }
@@ -175,8 +177,8 @@ impl Cards {
         self.pages.range(key..).next().map(|(key, _)| *key)
     }
 
-    /// Returns `(end time, page)` for each page that has removable cards, earliest first. The time is the earliest at
-    /// which the job of one of those cards ended.
+    /// Returns `(end time, page)` for each page that has removable cards, sorted by end time. A page's end time is the
+    /// earliest `Card::finished_ms` among its cards.
     pub(crate) fn pages_by_end_time(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }
@@ -227,7 +229,7 @@ impl Cards {
             .map(|(_, offset)| *offset)
     }
 
-    /// Finds the first dead letter in the offset range `letters` that belongs to a card, and returns that card's slot.
+    /// Searches the dead-letter offsets `letters` for the first letter that a card refers to. Returns that card's slot.
     pub(crate) fn first_slot_with_letter(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
         let mut found = self
             .indexes
@@ -246,8 +248,8 @@ impl Cards {
         last.map(|(_, offset)| *offset)
     }
 
-    /// Returns the slot of the next job whose crash is due to be reported. Such a job died by a crash or timeout, and a
-    /// worker may claim the report at `now_ms`.
+    /// Returns the slot of the next job that died by a crash or timeout and that a worker can claim at `now_ms`. The
+    /// worker then reports the death to its application.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes

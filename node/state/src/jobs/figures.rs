@@ -1,8 +1,9 @@
-//! Keeps a day of *figures* (counts and durations) for each job name, to show which jobs are slow, and since when.
+//! Keeps one day of *figures* (counts and durations) for each job name, to show which jobs are slow, and since when.
 //!
-//! The figures cannot be computed from the cards, which are removed too soon and can number millions. So each start and
-//! end of an attempt is added to the *row* for its queue and job name. The rows are part of the state, so they are the
-//! same on every node and survive a restart. No decision of `apply` depends on them.
+//! Computing the figures from the cards is not possible: cards are removed too soon, and there can be millions.
+//! Instead, each start and end of an attempt is added to a *row*. There is one row for each queue and job name. The
+//! rows are part of the replicated state, so they are the same on every node and survive a restart. No decision of
+//! `apply` depends on them.
 
 mod row;
 mod versions;
@@ -39,8 +40,8 @@ pub(crate) struct JobNameStatistics {
     pub(super) versions: Journaled<u64, Arc<Versions>>,
     /// A generous estimate of the encoded size.
     bytes: usize,
-    /// No row expires before this time of the replicated clock. The value only avoids needless scans, so it may differ
-    /// between nodes.
+    /// No row expires before this time of the replicated clock, so scans for expired rows are skipped until then. The
+    /// value affects no result, so it does not have to match between nodes.
     busy_until_ms: u64,
 }
 
@@ -120,8 +121,8 @@ impl JobNameStatistics {
         }
     }
 
-    /// Forgets each job name for which `is_used` returns false, and adds its counts to the queue's shared row (the row
-    /// with the name `None`). A job's name is text from that job, and an erasure must leave no text of a deleted job.
+    /// Removes the row of each job name that `is_used` rejects, and adds the row's counts to the queue's shared row
+    /// (the row with the name `None`). An erasure must remove all text of deleted jobs, and that includes their names.
     pub(crate) fn erase_names(&mut self, is_used: impl Fn(&str) -> bool) {
         let is_unused = |(_, name): &&RowKey| {
             name.as_deref()

@@ -1,8 +1,9 @@
-//! A compact hash index from a job's id to its *slot*, the position of its card. A job that was delayed is also indexed
-//! by its serial, because its card has moved to another slot.
+//! A compact hash index from a job's id to its *slot*, the position of its card. When a job's delay ends, its card
+//! moves to another slot, so such jobs are also indexed by their serial.
 //!
-//! An entry has eight bytes: a part of the hash, and the low bits of the slot. So a hit is only a candidate, which the caller
-//! compares with the card. The hashes differ between nodes, so no decision may depend on the order of the candidates.
+//! An entry has only eight bytes: a part of the hash, and the low bits of the slot. A lookup can therefore return false
+//! matches, and the caller must compare each candidate with its card. The hashes differ between nodes, so decisions
+//! must not depend on the order of the candidates.
 
 use std::hash::{BuildHasher, Hash};
 
@@ -12,8 +13,8 @@ use super::card::Slot;
 
 /// The index is split into this many hash tables, so that resizing one table takes little time.
 const TABLE_COUNT: usize = 256;
-/// The number of bits in which a hash table entry stores the card's slot. One bit says whether the slot is a delayed
-/// one. The other 39 are enough for 2^39 jobs, counted from the queue's first card.
+/// A hash table entry uses this many bits for the card's slot. One bit distinguishes `Slot::Delayed` from
+/// `Slot::Offset`. The other 39 are enough for 2^39 jobs, counted from the queue's first card.
 const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
@@ -57,8 +58,9 @@ impl IdIndex {
         }
     }
 
-    /// Returns the slots of the cards that may be named `name`. An entry stores only the low bits of a slot. The high
-    /// bits are restored from `first`, the queue's lowest slot number.
+    /// Returns the slots whose entries match the hash of `name`. The caller must check the cards, because hashes can
+    /// collide. An entry stores only the low bits of a slot, so the high bits are restored from `first`, the queue's
+    /// lowest slot number.
     pub(super) fn candidates(&self, name: impl Hash, first: u64) -> impl Iterator<Item = Slot> {
         let ((at, sought), base) = (self.entry(name, Slot::Offset(0)), Slot::Offset(first).serial());
         let entries = self

@@ -1,9 +1,9 @@
-//! The joins of all jobs: the children of each join, and how each child has ended. A *task* is work on a join's
-//! children that may take several log entries.
+//! Stores the joins of all jobs. A *join* lists the children of a parent job, and how each child has ended. A *task* is
+//! work on a join's children that can span several log entries.
 //!
-//! A join stores the state of each child itself, because a child's card can be purged while the parent sleeps. A join
-//! is stored outside the parent's card, so the end of a child changes only one small page and the counts. The rules are
-//! in `apply/jobs/children.rs`.
+//! A join keeps its own copy of each child's state, because a child's card can be purged while the parent sleeps. A
+//! join is stored outside the parent's card, so when a child ends, only one small page and the counts change. The rules
+//! are in `apply/jobs/children.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,19 +51,19 @@ pub(crate) struct Join {
 pub(crate) struct JoinOutcome {
     /// The cluster time of the most recent end of a child.
     pub date_ms: Option<u64>,
-    /// Whether the parent's last attempt failed because of this join's children. After a retry, the flag stays set until the
-    /// parent has listed the children again.
+    /// Whether the parent's last attempt failed because of this join's children. When the parent is retried, the flag
+    /// stays set until the parent has sent its list of children again.
     pub is_blamed: bool,
-    /// Whether a retry of the parent still applies to this join. It is set if the join was already complete, and not
-    /// blamed for the failure, when the parent was retried. If a later attempt fails because of this join, the join is
-    /// reopened at once, so that its children without results are stored again.
+    /// Set when the parent is retried, if this join is already complete and did not cause the parent's failure. If this
+    /// join causes a later attempt to fail, the flag lets the join reopen at once. Its children without results are
+    /// then stored again.
     pub is_retry_due: bool,
 }
 
 /// The state of a join's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ParentPhase {
-    /// The parent may still run: it has not ended, or it is dead and can be retried.
+    /// The parent can still run: it has not ended, or it is dead and can be retried.
     #[default]
     Open,
     Ended,
@@ -176,8 +176,8 @@ pub(crate) struct Joins {
     keyed: KeyedChildCounts,
 }
 
-/// For each queue (by register number), the number of children that may have a key and whose cards are kept for their
-/// parent.
+/// Counts, by register number, the children in each queue whose cards are kept for their parent. Children with
+/// `is_keyless` set do not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyedChildCounts(BTreeMap<u64, usize>);
 
@@ -215,8 +215,8 @@ fn place_in_page(position: u64) -> usize {
 }
 
 impl Child {
-    /// A value of `print` that matches the fingerprint of any child. A queue that is restored under another name uses
-    /// this value, because the original fingerprints include the old queue name.
+    /// A wildcard value of `print` that matches every child. It is used when a queue is restored under another name.
+    /// The original fingerprints include the old queue name, so they would no longer match.
     pub(crate) const ANY_FINGERPRINT: u32 = 0;
 }
 
@@ -247,8 +247,8 @@ impl Join {
         self.is_complete && !self.is_detached
     }
 
-    /// Returns whether the parent's next listing of its children stores those without a result again, so that they
-    /// rerun. This is the case after the parent has failed because of this join and was retried.
+    /// Returns whether the children without a result will be stored again, and so rerun, when the parent next sends its
+    /// list of children. True after the parent has failed because of this join and was retried.
     pub(crate) fn stores_children_again(&self) -> bool {
         self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }
@@ -309,7 +309,8 @@ impl Joins {
         self.open_children
     }
 
-    /// Returns whether an open or dead parent has a child that may have a key in the queue with the register `number`.
+    /// Returns whether the queue with the register `number` contains a child of an open or dead parent. Children with
+    /// `is_keyless` set do not count.
     pub(crate) fn has_keyed_children(&self, number: u64) -> bool {
         self.keyed.0.contains_key(&number)
     }
@@ -367,8 +368,8 @@ impl Joins {
         });
     }
 
-    /// Replaces the child at `link` with the open job `child`. The parent must not have received the children's
-    /// outcomes yet.
+    /// Replaces the child at `link` with the open job `child`. Call it only before the parent has received the
+    /// children's outcomes.
     pub(crate) fn replace(&mut self, link: ParentLink, child: Child) {
         self.record_child_end(link, None);
         let old = self
@@ -409,8 +410,8 @@ impl Joins {
         }
     }
 
-    /// Records that the parent job of the join `id` has entered `phase`. Schedules a task if the children must be
-    /// updated or the join must be removed.
+    /// Sets the phase of the join `id`, after the state of its parent job has changed. Schedules a task if the children
+    /// must be updated or the join must be removed.
     pub(crate) fn record_parent_phase(&mut self, id: u64, phase: ParentPhase) {
         self.edit(id, |join| {
             let retries = phase == ParentPhase::Open && !join.is_complete && join.counts.dead > 0;
@@ -442,7 +443,7 @@ impl Joins {
         64 * self.all.len() as u64 + 16 * self.children
     }
 
-    /// Returns whether the counts agree with the children, and no page has outlived its join.
+    /// Returns whether each join's counts agree with its children, and every page belongs to an existing join.
     pub(super) fn are_counts_consistent(&self) -> bool {
         self.pages.keys().all(|(id, _)| self.all.contains_key(id))
             && self.iter().all(|(id, join)| {

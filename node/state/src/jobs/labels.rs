@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::journal::Journaled;
 
-/// The number of an interned text, or 0 for no text.
+/// Identifies an interned text. The label 0 stands for no text.
 pub(crate) type Label = u64;
 
-/// The interned texts. A text is removed with the last card that uses it.
+/// The interned texts. A text is removed as soon as no card uses it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Labels {
     pub(super) texts: Journaled<Label, Arc<str>>,
@@ -37,7 +37,7 @@ impl Labels {
         self.numbers.get(text).copied()
     }
 
-    /// Returns the label of a text, and counts one use of it.
+    /// Interns `text` and returns its label. Increments the label's use count. Returns 0 for `None`.
     pub(crate) fn acquire(&mut self, text: Option<&str>) -> Label {
         let Some(text) = text else { return 0 };
         let label = self.numbers.get(text).copied().unwrap_or_else(|| {

@@ -1,6 +1,6 @@
-//! The portable form of a card, for restoring a queue from a backup. A card uses numbers to refer to its labels
-//! (interned names), its notes and its queue's register. Those numbers differ in the target cluster, so a packed card
-//! does not depend on them.
+//! The portable form of a card, for restoring a queue from a backup. A normal card refers by number to its labels
+//! (interned names), its notes and its queue's register. Those numbers differ in the target cluster, so the portable
+//! form avoids them.
 
 use wiber_protocol::{
     codec::Compact,
@@ -15,8 +15,8 @@ use crate::shift::TimeShift;
 #[derive(Debug)]
 pub(crate) struct PortableCard {
     pub slot: Slot,
-    /// The card without its notes. The hashes of its unique name and key depend on the register's number, so they are
-    /// stored here as if that number were 0.
+    /// The card without its notes. The hashes of the card's unique name and key depend on the register number. Here
+    /// they are computed for register number 0.
     pub card: Card,
     /// The text of each label.
     texts: Vec<Option<String>>,
@@ -108,8 +108,8 @@ impl Card {
             .chain(self.progress.as_mut().map(|progress| &mut progress.text))
     }
 
-    /// Converts the card's hashes between their packed form (register number 0) and their form in the register
-    /// `number`. One operation serves both directions, because [`super::hash_in_register`] mixes the number in by XOR.
+    /// Converts the card's hashes from the portable form (register number 0) to the form for the register `number`, or
+    /// back. [`super::hash_in_register`] mixes the number in by XOR, so the same operation works in both directions.
     fn convert_digests(&mut self, number: u64) {
         let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
         for digest in name
@@ -140,8 +140,8 @@ impl Jobs {
         }
         if let Some(end) = &mut card.end {
             end.clock_ms = shift.shift_time(end.clock_ms);
-            // Drop the request to kill the handler. No handler runs a restored job, and the receiving cluster may still
-            // have log format 5, which cannot store that request.
+            // Drop the request to kill the handler. A restored job has no running handler to kill. Also, the receiving
+            // cluster might still use log format 5, which cannot store the request.
             if end.cancellation == Cancellation::Kill {
                 end.cancellation = Cancellation::Plain;
             }

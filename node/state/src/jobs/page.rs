@@ -22,19 +22,19 @@ const CARD_HEADER_BYTES: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
-    /// The encoded cards. Each change allocates an exact copy, so no memory is wasted on spare capacity.
+    /// The encoded cards. Each change allocates a new buffer of exactly the right size, so no memory is wasted on spare
+    /// capacity.
     bytes: Bytes,
     pub times: PageTimers,
 }
 
-/// The timers of one page: the earliest end time and the earliest deletion time of its cards, by the replicated clock.
-/// A timer per page is cheaper than a timer per card. A stored time can be earlier than the true one; processing the
-/// page corrects it.
+/// The earliest end time and the earliest deletion time among a page's cards, by the replicated clock. One timer per
+/// page is cheaper than one per card. A stored time can be too early. It is corrected when the page is processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PageTimers {
     /// The earliest [`Card::finished_ms`] of the page's cards.
     pub finished_ms: Option<u64>,
-    /// When a card or its job's data must be deleted.
+    /// The earliest time when one of the page's cards, or the data of its job, must be deleted.
     pub due_ms: Option<u64>,
 }
 
@@ -109,7 +109,7 @@ impl Page {
         })
     }
 
-    /// Adds, replaces or removes a card.
+    /// Stores `card` in `slot`, replacing any card there. If `card` is `None`, empties the slot.
     pub(super) fn set(&mut self, slot: Slot, card: Option<&Card>) {
         let old = match self
             .card_ranges()

@@ -18,7 +18,7 @@ pub(crate) struct StoredStep {
     pub end_ms: Option<u64>,
     /// `(offset, size in bytes)` of the note that holds the step's value or the signal's data.
     pub note: Option<(u64, u64)>,
-    /// Whether this is the step in which the job most recently went to sleep.
+    /// Whether this step is the one that most recently put the job to sleep.
     pub sleeps: bool,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct ParentLink {
     pub position: u64,
     /// The child's nesting depth: 1 if its parent is not itself a child.
     pub level: u8,
-    /// Whether the parent may still ask for the child's result, so that the card must stay.
+    /// Whether the card must be kept, because the parent can still ask for the child's result.
     pub is_kept: bool,
 }
 

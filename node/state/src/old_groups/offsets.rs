@@ -1,11 +1,12 @@
 //! The offsets of a topic, as consumer groups see them before log format 3.
 //!
-//! Deleting records from the middle of a topic leaves a *gap*. A group skips gaps silently, and gaps do not count
-//! towards `GROUP_WINDOW`.
+//! When records are deleted from the middle of a topic, they leave a *gap*. A group skips gaps silently, and gaps do
+//! not count towards `GROUP_WINDOW`.
 //!
-//! Records deleted from the topic's start are treated differently, because the members must be told of the loss. These
+//! Records deleted from the topic's start do not form a gap, because the members must be notified of that loss. Their
 //! offsets count as stored until the leader makes the group skip them. So in a topic without gaps, no decision depends
-//! on the start offset. That matters in log format 1, where the start offset can differ between nodes.
+//! on the topic's start offset. This keeps the nodes in agreement in log format 1, where the start offset can differ
+//! between nodes.
 
 use super::GROUP_WINDOW;
 use crate::{Topic, Topics};
@@ -54,7 +55,8 @@ impl<'a> Offsets<'a> {
         self.topic.map_or(0, |topic| topic.count(first..u64::MAX))
     }
 
-    /// Returns the last offset that a group may deliver while `first` is its oldest unfinished offset.
+    /// Returns the highest offset that `GROUP_WINDOW` allows a group to deliver. `first` is the group's oldest offset
+    /// that is not done.
     pub fn window_end(self, first: u64) -> u64 {
         let without_gaps = first + (GROUP_WINDOW - 1);
         if !self.topic.is_some_and(Topic::has_gaps) || without_gaps >= self.high_watermark {

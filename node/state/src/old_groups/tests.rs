@@ -65,7 +65,7 @@ fn ack(offsets: RangeInclusive<u64>) -> Record {
     })
 }
 
-/// A log to which a test appends batches, and the replicated state after the last batch.
+/// A test log that accepts batches. It also holds the replicated state after the last batch.
 #[derive(Default)]
 struct Log {
     state: State,

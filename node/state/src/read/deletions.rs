@@ -1,23 +1,25 @@
-//! Finds the topics in which records were deleted that were written at or after a given log index.
+//! Finds the topics that have lost recent records: records that were written at or after a given log index, and then
+//! deleted.
 
 use std::sync::Arc;
 
 use crate::{State, Topic};
 
 impl State {
-    /// Returns the topics whose start offset has moved in the log entry `from` or later, not counting moves by the cluster's
-    /// retention. A topic can occur several times. Returns `None` if `from` is too old.
+    /// Returns the topics whose start offset has moved in the log entry `from` or later. Ignores moves caused by the
+    /// cluster's retention. A topic can occur several times. Returns `None` if `from` is too old to answer.
     pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         self.topics.trims.trimmed_since(from, self.next_index())
     }
 
-    /// Returns whether deleting from the start of `topic` may have removed a record that was first written at the log
-    /// index `from` or later. Deletions by the cluster's retention do not count.
+    /// Returns whether a record that was first written at the log index `from` or later could have been deleted from
+    /// the start of `topic`. Deletions by the cluster's retention do not count.
     ///
-    /// The answer is exact only if `from` is in the growing index segment. Otherwise it can be a false positive.
+    /// The answer is exact if `from` is in the growing index segment. Otherwise the function can return true although
+    /// no such record was deleted.
     pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
-        // The topic was deleted or recreated after `from`. Nothing is known about the records of the earlier topic with
-        // this name, so assume that some were affected.
+        // The topic was deleted or recreated after `from`. The state has no data on the earlier topic with this name,
+        // so assume that it lost records written since `from`.
         if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
             return true;
         }

@@ -35,7 +35,8 @@ impl Topic {
 }
 
 impl State {
-    /// Returns the chunk that contains the stored record at `offset`, or `None` if the record is in its original entry.
+    /// Returns the chunk that contains the stored record at `offset`. A *chunk* holds the copies that cleaning made.
+    /// Returns `None` if the record is still in its original log entry.
     pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks
@@ -67,7 +68,7 @@ impl State {
         self.topics.get(topic)?.base_offset(log_index, tables)
     }
 
-    /// Like [`Self::find_entries`], but returns only entries with unread records of a selection.
+    /// Like [`Self::find_entries`], but returns only the entries that contain records of the selection `unread`.
     pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> FoundEntries {
         match self.find_entries(topic, unread.next_offset(), unread.max_entries().min(limit)) {
             FoundEntries::Positions(positions) => {

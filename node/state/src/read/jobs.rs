@@ -1,4 +1,4 @@
-//! Looks up the jobs of a queue, by combining each job's card with what the group and the topic know.
+//! Looks up the jobs of a queue. A lookup combines the job's card with the state of the queue's group and topic.
 //!
 //! The data, results and errors of jobs are in the log, not in the state. So a lookup returns a [`JobView`], which says
 //! where to read them. A *released result* is a result that is stored in the topic `results.<queue>` instead of a note.
@@ -40,13 +40,14 @@ pub struct JobView {
     pub result: StoredResult,
     /// One item for each attempt in `details`: the offset of the note that stores the attempt's error.
     pub errors: Vec<Option<u64>>,
-    /// Why the last attempt has failed, as [`ListedJob::reason`]. For a dead job, the caller must read it from `letter`.
+    /// The reason for the last attempt's failure, in the form of [`ListedJob::reason`]. For a dead job, the caller must
+    /// read the reason from the dead letter at `letter` instead.
     pub reason: Option<String>,
-    /// The offset of the job's dead letter, if the last attempt has no note. The letter may contain the tail of the
-    /// last error text.
+    /// The offset of the job's dead letter. Set only if no note stores the last attempt's error. The caller can then
+    /// look in the letter for the end of that error text.
     pub letter: Option<u64>,
     pub due: Option<DueTime>,
-    /// For how long the job was delayed before it got its offset.
+    /// How long the job was delayed before it received its offset.
     pub delayed_ms: u64,
     /// For an ended job, `(approximate enqueue time, end time)` by the replicated clock.
     pub lifetime_ms: Option<(u64, u64)>,
@@ -75,15 +76,15 @@ impl State {
         self.jobs.cards.finished_count() + self.topics.totals().results
     }
 
-    /// If the queue's ended jobs were recently removed before their retention time was over, returns for how many
-    /// milliseconds they were actually kept. Otherwise returns `None`.
+    /// Returns how many milliseconds the queue's ended jobs were actually kept, if some were recently removed before
+    /// their retention time was over. Otherwise returns `None`.
     pub fn shortened_retention_ms(&self, queue: &str) -> Option<u64> {
         let (at_ms, kept_ms) = self.jobs.register(self.jobs.register_number(queue)?).early?;
         (self.clock_ms < at_ms + EARLY_REMOVAL_NOTICE_MS).then_some(kept_ms)
     }
 
-    /// Returns the first offset at which the queue's jobs have cards. Jobs below that offset have none, so the state
-    /// cannot find them by id. Returns `None` if no such older job remains.
+    /// Returns the offset where the queue began to keep cards. Older jobs have no cards, so the state cannot find them
+    /// by id. Returns `None` if no older job remains.
     pub fn first_offset_with_cards(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.register_number(queue)?);
         self.older_job_below(register, u64::MAX)
@@ -93,17 +94,17 @@ impl State {
     /// Finds a job by its id or serial. `now_ms` is the node's estimate of the replicated clock.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // The result may be in `results.<queue>` although no card points to it, so also search that topic by id. This
-        // happens if the result was stored before the queue began to keep cards, or was not stored together with the
+        // Also search `results.<queue>` by id, because a result can be there although no card points to it. This
+        // happens if the result was stored before the queue began to keep cards, or was stored separately from the
         // job's acknowledgement.
         let since_ms = match &known {
             Some(view) if view.details.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // The request names a serial that the state does not know. Give up instead of searching by id, which could
-            // find the result of another job with the same id. Search by id only if the serial is from before the queue
-            // began to keep cards, because such a job has no card.
+            // The request names a serial that the state cannot find. Do not fall back to a search by id, which could
+            // find the result of another job with the same id. The exception is a serial from before the queue began to
+            // keep cards. That job has no card, so it can be found only by id.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.register_number(queue).is_none_or(|number| {
                     Slot::from_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -142,13 +143,13 @@ impl State {
         if view.details.id.is_empty() {
             view.details.id.clone_from(&job.id);
         }
-        // If the request has both a serial and an id, both must match. The serial alone could name another job: a
-        // cluster that was restored from a backup reuses the serials of the jobs that it lost.
+        // If the request has both a serial and an id, both must match. The serial alone could name a different job.
+        // After a restore from a backup, new jobs reuse the serials of the jobs that the backup did not contain.
         (job.serial.is_none() || job.id.is_empty() || view.details.id == job.id).then_some(view)
     }
 
-    /// Finds a job by its serial. A job that was delayed can be found by two serials: its original one, and the one
-    /// computed from the offset that it got later.
+    /// Finds a job by its serial. A job that was delayed has two serials, and both work: the serial from its enqueue,
+    /// and the serial computed from the offset that it received later.
     pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
         let number = self.jobs.register_number(queue)?;
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
@@ -176,8 +177,8 @@ impl State {
             .is_some_and(|card| card.is_enqueued)
     }
 
-    /// Returns whether the job at `offset` is a child whose parent may still ask for its result. If `id` is given, the
-    /// job must have that id.
+    /// Returns whether the job at `offset` is a child whose parent can still ask for its result. If `id` is given, also
+    /// requires the job to have that id.
     pub fn is_awaited_child(&self, queue: &str, offset: u64, id: Option<&str>) -> bool {
         self.jobs
             .register_number(queue)
@@ -222,8 +223,8 @@ impl State {
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
-    /// Returns the scope (namespace) under which the dedup window stores the queue's aliases. When an enqueue is
-    /// dropped as a duplicate, an *alias* maps its id to the serial of the job that was kept.
+    /// Returns the namespace for the queue's aliases in the dedup window. An *alias* is stored when an enqueue is
+    /// dropped as a duplicate. It maps the dropped id to the serial of the job that was kept.
     pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
@@ -239,8 +240,8 @@ impl State {
     /// Returns `(status, listing)` for a job. The listing comes from the group, and exists only for a pending or
     /// waiting job.
     ///
-    /// If the card disagrees with the group or the topics, the card is overruled: after a large deletion, cards are
-    /// updated only gradually.
+    /// If the card disagrees with the group or the topics, the group and the topics win. The card can be outdated,
+    /// because cards are updated only gradually after a large deletion.
     pub(crate) fn job_status_and_listing(
         &self,
         number: u64,
@@ -291,8 +292,8 @@ impl State {
     }
 
     /// Returns the offset of a job's dead letter, if the letter is still stored. `of_card` is the letter's offset
-    /// according to the card. If `of_card` is `None`, the offset is looked up in the group, because the job may have
-    /// died before it had a card.
+    /// according to the card. If `of_card` is `None`, looks the offset up in the group, because a job can die before it
+    /// has a card.
     pub(crate) fn dead_letter_offset(
         &self,
         register: &Register,
@@ -433,8 +434,8 @@ impl State {
         }
     }
 
-    /// Searches backwards for jobs that were enqueued before the queue began to keep cards. Returns the highest offset
-    /// below `end` at which such a job may exist.
+    /// Returns the highest offset below `end` that could hold an *older* job: one that was enqueued before the queue
+    /// began to keep cards.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self

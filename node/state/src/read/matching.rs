@@ -11,14 +11,15 @@ use wiber_protocol::pattern::Pattern;
 
 use crate::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables, extent::Run};
 
-/// A lookup visits at most this many topics under the lock. If more topics may match, the reader scans the log instead.
+/// Maximum number of topics that a lookup visits while it holds the lock. If a pattern has more candidate topics, the
+/// reader scans the log instead.
 pub const MAX_CANDIDATES: usize = 10_000;
 
 /// A log entry that contains records of matching topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MatchedEntry {
     pub note: EntryNote,
-    /// The matching topics in the entry, sorted by name. Each has the offset of its first record in the entry.
+    /// `(topic, offset of its first record in the entry)` for each matching topic in the entry, sorted by name.
     pub topics: Vec<(Arc<str>, u64)>,
 }
 
@@ -32,7 +33,8 @@ pub enum MatchingLookup {
         tables: SegmentTables,
         segment_ranges: Vec<(Arc<str>, SegmentRange)>,
     },
-    /// The next matching records may be in this chunk, and in no earlier one.
+    /// The caller must search this chunk next. No earlier chunk contains matching records, and this chunk is not
+    /// certain to contain any.
     InChunk(ChunkPlace),
     /// The pattern has too many candidate topics to use the index. The caller must read the log entries `first..=last`
     /// to find the matching records.
@@ -40,8 +42,8 @@ pub enum MatchingLookup {
 }
 
 impl State {
-    /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. An entry may be
-    /// returned although its matching records are already deleted.
+    /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. The result can
+    /// include entries whose matching records are already deleted.
     pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> MatchingLookup {
         if let Some(chunk) = self.next_matching_chunk(pattern, from) {
             return MatchingLookup::InChunk(chunk);

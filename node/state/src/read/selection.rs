@@ -1,5 +1,5 @@
-//! Chooses the records that a read returns. The state stays locked during the choice, so the read is a consistent
-//! snapshot of the topic, even if records are replaced while they are fetched from the log.
+//! Chooses the records that a read returns. The choice is made while the state is locked, so it reflects the topic at
+//! one moment. The read therefore stays consistent even if records are replaced while it fetches them from the log.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -7,8 +7,8 @@ use wiber_protocol::line::Keys;
 
 use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::StoredRange};
 
-/// Returns how many rows or spans (`topic.rs`) one selection may visit. At this limit the selection ends early, so that
-/// it holds the lock only briefly.
+/// Returns the maximum number of rows or spans (`topic.rs`) that one selection visits. At this limit the selection ends
+/// early, so that it holds the lock only briefly.
 pub fn max_selection_steps() -> u64 {
     if crate::mutant::has_tiny_steps() {
         8
@@ -40,8 +40,8 @@ pub struct Query<'a> {
     pub filter: Filter<'a>,
     /// Limits [`Filter::All`] and [`Filter::Table`] to the records with these keys.
     pub keys: Option<&'a Keys>,
-    /// The topic's [`Topic::created_index`] at an earlier read. If the topic was created anew since then, the read
-    /// fails.
+    /// The topic's [`Topic::created_index`] as an earlier read saw it. If the topic has been deleted and created again
+    /// since, this read fails.
     pub created_index: Option<u64>,
 }
 
@@ -92,7 +92,8 @@ impl Selection {
         self.unread.front().map(|stored| stored.offsets.clone())
     }
 
-    /// Returns the offset at which the reader continues: the first unread record, or else the end of the search.
+    /// Returns the offset where the reader continues: the first unread record, or the end of the search if all records
+    /// are read.
     pub fn next_offset(&self) -> u64 {
         self.front().map_or(self.end, |offsets| offsets.start)
     }
@@ -131,8 +132,8 @@ impl Selection {
         needed.extend(positions.next());
         while let Some(position) = positions.next() {
             let first = position.base_offset;
-            // An entry's records end where those of the next position begin. The last position has no next one, so
-            // assume that its entry has one record. That guess may drop a needed entry, which does no harm: the next
+            // An entry's records end where the records of the next position begin. The last position has no successor,
+            // so assume that its entry has one record. If this guess drops a needed entry, nothing is lost: the next
             // lookup starts at that entry.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
@@ -277,7 +278,8 @@ impl State {
         Some(selection)
     }
 
-    /// Returns the chunk for the first unread record, or `None` if the record must be read from its original entry.
+    /// Returns the chunk that holds a copy of the first unread record. Returns `None` if the record must be read from
+    /// its original log entry.
     pub fn chunk_of_next(&self, topic: &str, selection: &Selection) -> Option<ChunkPlace> {
         let next = selection.unread.front()?;
         match next.address {

@@ -43,8 +43,9 @@ enum SurveyPosition {
     Done,
 }
 
-/// Adds up the live records of each sealed segment, in steps. The state may change between steps, but records are only
-/// deleted or moved to the end of the log. So a segment without live records never gets any again.
+/// Adds up the weight of the live records in each sealed segment. The survey runs in steps, and the state can change
+/// between steps. But a change only deletes records or moves them to the end of the log. So if the survey finds no live
+/// record in a segment, that result stays true.
 pub struct UsageSurvey {
     /// The segments, oldest first, each with the live weight found so far.
     segments: Vec<(SegmentMeta, u64)>,

@@ -18,12 +18,12 @@ use crate::{
     topic::{DeletionCounts, Topic},
 };
 
-/// Identifies the version of a topic that the backup contains in full: `(last offset, log index of the newest record)`.
-/// A restore may replace a topic that still matches its stamp, because the backup has all of its records.
+/// Identifies the state of a topic at the time of a backup: `(last offset, log index of the newest record)`. If the
+/// cluster's topic still has this version, the backup contains all of its records, so a restore can safely replace it.
 pub(crate) type TopicVersion = (u64, u64);
 
-/// Returns whether `topic` still matches `stamp`: it has no new record and was not recreated. False if `stamp` is
-/// `None`.
+/// Returns whether `topic` still has the version `stamp`: no record was added, and the topic was not recreated. Returns
+/// false if `stamp` is `None`.
 pub(crate) fn has_version(topic: &Topic, stamp: Option<TopicVersion>) -> bool {
     stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
@@ -45,8 +45,8 @@ pub(crate) enum RestorePart {
         register: Option<Register>,
     },
     Message(Message),
-    /// A placeholder that uses up the offset of a deleted record. It is needed because a topic's records in one entry
-    /// must have consecutive offsets.
+    /// A placeholder that uses up the offset of a deleted record. A topic's records in one entry must have consecutive
+    /// offsets, so a gap cannot simply be left out.
     Filler,
     /// Extends the topic's lane index up to the offset `end`, so that `Open` need not build the whole index in one
     /// entry.
@@ -79,10 +79,9 @@ pub(crate) enum RestorePart {
     /// A piece of the encoded [`FinalPart`], which can be larger than an entry.
     Stage(Bytes),
     Open,
-    /// Resumes the remaining work (the `JoinTask`) of the join with this id. That work is paused until the groups are
-    /// restored.
+    /// Resumes the `JoinTask` of the join with this id. A restored task is paused until the groups are restored.
     Chore(u64),
-    /// Restores one delayed message. These parts are sent after `Open`, because the message may be due at once.
+    /// Restores one delayed message. The message could be due at once, so these parts are sent after `Open`.
     Delayed {
         due: DueTime,
         content: u64,
@@ -115,7 +114,8 @@ pub(crate) struct Message {
 }
 
 /// The data that a restore installs last: the groups, the joins, and each topic's last offset and deletion counters.
-/// This data refers to records and cards, so `RestorePart::Open` installs it after the records and cards have arrived.
+/// This data refers to records and cards, so it must wait until those have arrived. `RestorePart::Open` then installs
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct FinalPart {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.

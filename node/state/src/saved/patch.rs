@@ -21,10 +21,11 @@ use wiber_protocol::codec::{DecodeError, Reader, put_bytes, put_varint, put_vari
 
 const MIN_BLOCK_BYTES: usize = 64;
 const MAX_BLOCK_BYTES: usize = 2_048;
-/// A block ends where this many high bits of the rolling hash are zero.
+/// Sets the block boundaries: a block ends wherever the top `BOUNDARY_BITS` bits of the rolling hash are all zero.
 const BOUNDARY_BITS: u32 = 7;
 
-/// The hash and the start of each block of one version. A signature is less than a tenth of that version's size.
+/// Summarizes one version of a byte string as `(hash, start position)` for each block. A signature takes less than a
+/// tenth of the string's size.
 #[derive(Default)]
 pub(super) struct Signature(Vec<(u64, usize)>);
 
@@ -65,7 +66,8 @@ pub(super) fn put(out: &mut BytesMut, previous: &Signature, bytes: &[u8]) -> Sig
         hasher.write(&bytes[block.clone()]);
         let hash = hasher.finish();
         signature.push((hash, block.start));
-        // If several blocks have this hash, prefer the block that continues the copied range.
+        // Several blocks of the previous version can have this hash. Prefer the block right after the range that is
+        // being copied, so that the range just grows.
         let follows = previous.0.get(following).is_some_and(|(next, _)| *next == hash);
         let found = follows.then_some(following).or_else(|| known.get(&hash).copied());
         if !copied.is_empty() && !follows {
@@ -87,8 +89,8 @@ pub(super) fn put(out: &mut BytesMut, previous: &Signature, bytes: &[u8]) -> Sig
     Signature(signature)
 }
 
-/// Reads a patch and returns the new version. Calls `previous` only if the patch copies something. Fails if the patch
-/// was made for another version.
+/// Reads a patch and returns the new version. `previous` supplies the previous version, and is called only if the patch
+/// copies from it. Fails if the patch was made against a different version.
 pub(super) fn read(reader: &mut Reader, previous: impl Fn() -> Bytes) -> Result<Bytes, DecodeError> {
     let (len, expected) = (
         reader.varint_u32("patch length")? as usize,

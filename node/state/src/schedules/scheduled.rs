@@ -37,7 +37,8 @@ pub struct ScheduleState {
     pub is_paused: bool,
     /// Whether a restore has paused the schedule. If so, resuming a group of the topic also resumes the schedule.
     pub awaits_group: bool,
-    /// The schedule's most recent runs that went to its current topic, oldest first. Empty before log format 5.
+    /// The schedule's most recent runs, oldest first. Includes only runs that were published to the schedule's current
+    /// topic. Empty before log format 5.
     pub runs: Vec<PastRun>,
 }
 
@@ -60,7 +61,7 @@ pub struct PastRun {
     /// The token of the request, if a user triggered this run.
     pub token: Option<u64>,
     pub outcome: PublishOutcome,
-    /// How the run's job last ended. The status is kept here even after the job is deleted.
+    /// The status that the run's job had when it last ended. The status stays here even after the job is deleted.
     pub end: Option<JobStatus>,
 }
 
@@ -116,8 +117,8 @@ impl ScheduleState {
         self.owner != ScheduleOwner::Cluster
     }
 
-    /// Inherits from `old`, the schedule that this one replaces. Keeps the runs and the pause if the topic is
-    /// unchanged, and the plan if the times are unchanged.
+    /// Copies state from `old`, the schedule that `self` replaces. Always copies the last run and the counts. If the
+    /// topic is unchanged, also copies the recent runs and the pause. If the times are unchanged, also copies the plan.
     pub(super) fn inherit_from(&mut self, old: &Self) {
         (self.last_run, self.counts) = (old.last_run, old.counts);
         if old.schedule.topic == self.schedule.topic {
@@ -128,8 +129,8 @@ impl ScheduleState {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // The runs up to `after_ms` are over. The old schedule may have stored further runs since the new plan was
-        // computed, so keep the later of the two values. The leader then moves the plan past those runs instead of
+        // `after_ms` means that all runs up to that time are over. The old schedule could have stored more runs after
+        // the new plan was computed, so keep the later `after_ms`. The leader then skips those runs instead of
         // repeating them.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }

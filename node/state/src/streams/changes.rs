@@ -18,8 +18,8 @@ pub(crate) fn require(condition: bool, refusal: StreamRefusal) -> ChangeResult {
 }
 
 impl Streams {
-    /// Checks whether the stream `name` may get this definition. `replaces` is the stream's expected revision, or 0 for
-    /// a new stream. `max_streams` is the cluster's limit.
+    /// Checks whether `definition` is allowed for the stream `name`. `replaces` is the revision that the request
+    /// expects the stream to have, or 0 for a new stream. `max_streams` is the cluster's limit.
     pub(crate) fn check_definition(
         &self,
         name: &str,
@@ -35,8 +35,9 @@ impl Streams {
             !definition.is_work_queue || revision > 0 || without_key.is_none(),
             StreamRefusal::WorkQueueNeedsKeys,
         )?;
-        // Refuse to create a stream with retention by interest on a topic that has records. A new stream has no
-        // consumers, so no record would be of interest, and all would be deleted.
+        // Refuse to create a stream with retention by interest on a topic that already has records. That retention
+        // deletes every record that no consumer needs. A new stream has no consumers, so it would delete all the
+        // records.
         let has_records = topics.get(name).is_some_and(|topic| topic.records() > 0);
         require(
             !(definition.rules.by_interest && revision == 0 && has_records),
@@ -91,8 +92,8 @@ impl Streams {
         old.is_some_and(|old| !old.by_interest)
     }
 
-    /// Checks whether the consumer may get this definition. `revisions` is the expected
-    /// `[stream revision, consumer revision]`.
+    /// Checks whether the new definition is allowed for the consumer `key`. `revisions` is the `[stream revision,
+    /// consumer revision]` that the request expects.
     pub(crate) fn check_consumer(
         &self,
         key: &Key,

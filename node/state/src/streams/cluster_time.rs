@@ -1,13 +1,17 @@
-//! Lets the messages of streams age by cluster time. The replicated clock pauses while there is no leader, but a
-//! message that an application uses as a login session or a lease must still expire on time.
+//! Lets the messages of streams age by cluster time. The replicated clock is not enough, because it pauses while there
+//! is no leader. An application can use a message as a login session or a lease, and that message must still expire on
+//! time.
 //!
-//! Each record carries the cluster time of its arrival. The *lead* is that time minus the replicated clock. Any growth
-//! of the lead is *downtime*, which streams add to the ages of their messages. Only times from synchronised nodes
-//! count, at the lower end of their error bound. Downtime is counted before the entry's records are stored, so it never
-//! ages a message that arrived after it.
+//! Each record carries the cluster time of its arrival. The *lead* is that time minus the replicated clock. The lead
+//! grows while the replicated clock is paused. This growth is the *downtime*, and streams add it to the ages of their
+//! messages.
 //!
-//! Until a term has a record from a synchronised node, each message is dated by its own node's clock. The first such record
-//! corrects these dates.
+//! Only times from nodes with synchronised clocks count, and the earliest time within their error bound is used.
+//! Downtime is counted before the entry's records are stored, so a message never ages by an outage that ended before it
+//! arrived.
+//!
+//! Until a term has a record from a synchronised node, each message is dated by the clock of the node that received it.
+//! The first record from a synchronised node corrects these dates.
 
 use wiber_protocol::{codec::Compact, record::Record};
 
@@ -18,10 +22,11 @@ use crate::{
     now::Now,
 };
 
-/// How much downtime may stay uncounted. Beyond this, the leader writes the current cluster time to the log, so that
-/// the downtime is counted.
+/// The maximum downtime that can stay uncounted. When more has built up, the leader writes the current cluster time to
+/// the log. Applying that entry counts the downtime.
 const MAX_UNCOUNTED_DOWNTIME_MS: i64 = 50;
-/// If cluster time is this much earlier than the state expects, it counts as having been set back.
+/// If the reported cluster time is more than this much earlier than the state expects, the state concludes that the
+/// clock was set back.
 const SET_BACK_THRESHOLD_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,14 +36,15 @@ pub(crate) struct ClusterTime {
     lead_ms: Option<i64>,
     /// Like `lead_ms`, but from the newest record of an unsynchronised node. It is used only for dates that are displayed.
     guessed_lead_ms: i64,
-    /// The term in which `lead_ms` was last checked.
+    /// The Raft term of the last check of `lead_ms`.
     term: u64,
     /// Whether `lead_ms` comes from a synchronised node.
     is_synchronised: bool,
-    /// The first log entry whose messages may have a wrong date.
+    /// The index of the first log entry whose messages were dated by an unsynchronised clock. The dates from this entry
+    /// on still need to be corrected.
     unsure_index: Option<u64>,
-    /// The last term in which messages were dated by an unsynchronised clock. `term_index` is the first log entry of
-    /// that term with such a date, and `term_ms` is the replicated clock at that entry.
+    /// The last term that had messages dated by an unsynchronised clock. `term_index` is the first log entry with such
+    /// messages in that term. `term_ms` is the replicated clock at that entry.
     unsure_term: u64,
     term_index: u64,
     term_ms: u64,
@@ -55,7 +61,7 @@ impl ClusterTime {
         self.unsure_index.is_some()
     }
 
-    /// Returns the cluster time of an entry of `term` at the replicated clock `clock_ms`, in Unix milliseconds.
+    /// Converts the replicated clock `clock_ms` to cluster time in Unix milliseconds, for an entry of `term`.
     pub(crate) fn date_ms(&self, term: u64, clock_ms: u64) -> u64 {
         let guessed = Some(self.guessed_lead_ms).filter(|_| self.term != term && self.unsure_term == term);
         clock_ms.saturating_add_signed(guessed.or(self.lead_ms).unwrap_or(0))
@@ -68,8 +74,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Only a tick is trusted for
-    /// this. Any other record can have an old timestamp merely because it waited before being committed.
+    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Only a tick can show this.
+    /// Any other record can have an old timestamp just because it waited a long time for its commit.
     pub(crate) fn apply_tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = record_lead_bounds_ms(tick, clock_ms);
         if self
@@ -80,8 +86,9 @@ impl ClusterTime {
         }
     }
 
-    /// Returns the total downtime before `record`. Until the current term has a synchronised record, the latest outage
-    /// is estimated from the timestamp of `record`.
+    /// Returns the total downtime before `record` arrived. The latest outage is not counted until the current term has
+    /// a record from a synchronised node. Until then, this function estimates that outage from the timestamp of
+    /// `record`, and adds it.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
         let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
         let unknown_ms = known_ms.map(|ms| {
@@ -92,8 +99,8 @@ impl ClusterTime {
         self.downtime_ms + unknown_ms.unwrap_or(0)
     }
 
-    /// Returns whether the state's cluster time is reliable and agrees with a measurement. The measurement is
-    /// `time_us`, give or take `error_us`, at the replicated clock `clock_ms`.
+    /// Returns whether the state's cluster time is reliable and agrees with a measured time. The measured time is
+    /// `time_us`, with an error of up to `error_us`. It was taken when the replicated clock showed `clock_ms`.
     pub(crate) fn agrees_with_measurement(&self, clock_ms: u64, time_us: i64, error_us: u64) -> bool {
         let [least_ms, most_ms] = lead_bounds_ms(time_us, error_us, clock_ms);
         let is_close =
@@ -166,8 +173,8 @@ impl Streams {
         }
     }
 
-    /// Corrects the dates of messages from the entry `first_index` on. Each date is clamped to the period in which the
-    /// message can have arrived.
+    /// Corrects the dates of the messages from the entry `first_index` on. Clamps each date between the earliest and
+    /// the latest possible arrival time of its message.
     fn correct_dates(&self, first_index: u64, topics: &mut Topics, now: Now) {
         let time = self.time;
         let is_same_term = time.unsure_term == now.term;

@@ -1,5 +1,5 @@
-//! Tracks the *copies*: streams that are imported from another NATS server. An import runs in one or more *passes*.
-//! Once a client publishes to a copy, it becomes an ordinary stream.
+//! Tracks the *copies*: streams that are imported from another NATS server. An import runs in one or more *passes*. As
+//! soon as a client publishes to a copy, the copy becomes an ordinary stream.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::Topics;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCopy {
-    /// The last offset that the import has written. The stream may extend further, because leader tasks also append
-    /// messages.
+    /// The last offset that the import has written. The stream's own last offset can be higher, because leader tasks
+    /// also append messages.
     pub last: u64,
     /// Whether a pass of the import is in progress. The stream's leader tasks wait until the pass ends.
     pub is_open: bool,

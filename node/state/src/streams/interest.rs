@@ -1,5 +1,5 @@
-//! Deletes a stream's messages when its consumers are done with them. A work queue deletes a message when it is
-//! acknowledged. A stream with retention by interest deletes it once no NATS consumer needs it.
+//! Deletes a stream's messages when its consumers are done with them. A work queue deletes a message when the message
+//! is acknowledged. A stream with retention by interest deletes a message as soon as no NATS consumer needs it.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use super::Streams;
 use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::WorkBudget};
 
 impl Streams {
-    /// Deletes the messages at `offsets`, which the consumer `key` has finished, unless they are still needed. Returns
-    /// false if the work budget runs out; a sweep must then do the rest.
+    /// Deletes the messages at `offsets` after the consumer `key` has finished them. Keeps any message that is still
+    /// needed. Returns false if the work budget runs out. A sweep must then delete the remaining messages.
     pub(crate) fn delete_consumed(
         &mut self,
         key: &Key,
@@ -54,8 +54,8 @@ impl Streams {
         true
     }
 
-    /// Deletes the message at `offset` unless a schedule or a consumer needs it. The consumers are checked in order,
-    /// starting with the one that follows the consumer named `after`. Pass `None` for a new message (see
+    /// Deletes the message at `offset` unless a schedule or a consumer needs it. `after` names a consumer, and the
+    /// check of the consumers starts with the next consumer in order. Pass `None` for a new message (see
     /// [`Consumers::any_nats_consumer_needs`]).
     pub(crate) fn delete_if_unwanted(
         &mut self,
@@ -74,8 +74,8 @@ impl Streams {
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut WorkBudget) {
         work.spend(WorkBudget::REMOVAL_COST);
-        // Deleting a message normally schedules a check of the stream's consumers, in case one of them waits for the
-        // message. No consumer waits for this message, so use `consume`, which skips that check.
+        // Deleting a message normally schedules a check of the stream's consumers, in case a consumer has the message
+        // pending. No consumer needs this message, so use `edit_as_consumption`, which skips that check.
         let dropped = topics.edit_as_consumption(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }

@@ -1,7 +1,8 @@
-//! Leader tasks: the messages that the leader must publish to streams, because applying the log cannot add a record.
+//! A *leader task* is a message that the leader must publish to a stream. The state cannot store the message by itself,
+//! because applying the log cannot add a record.
 //!
-//! Each such message names its task, and applying the message removes the task. So the message is stored exactly once, even
-//! if several leaders publish it.
+//! The published message names its task, and applying the message removes that task. If another leader publishes the
+//! message again, the task is gone. So the message is stored exactly once.
 
 mod form;
 
@@ -17,8 +18,9 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// Maximum number of waiting advisories. Further advisories are not stored. Other tasks need no limit of their own:
-/// each belongs to a row of a topic's table (`table.rs`), and the number of rows is limited.
+/// Maximum number of advisories that wait to be stored. Further advisories are not stored. The other kinds of tasks
+/// need no limit of their own, because each of them belongs to a row of a topic's table (`table.rs`), and rows are
+/// already limited.
 const MAX_ADVISORIES: usize = 1_000_000;
 
 /// Identifies a leader task: `(stream name, task kind, number)`. See [`wiber_protocol::stream_op::Fulfilment::number`].
@@ -32,12 +34,12 @@ pub struct LeaderTask {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderAction {
-    /// The message at `offset` is a schedule, which is due at this cluster time.
+    /// The message at `offset` is a schedule. It is due at the cluster time `due_us`.
     Schedule {
         offset: u64,
         due_us: i64,
     },
-    /// The last message of this subject has expired.
+    /// Publish a marker, because the last message of this subject has expired.
     Marker(Arc<str>),
     Advisory(Box<Advisory>),
 }
@@ -51,7 +53,7 @@ pub struct LeaderTasks {
 }
 
 impl LeaderTask {
-    /// Returns the cluster time from which the task is due, in microseconds since the Unix epoch.
+    /// Returns the cluster time when the task becomes due, in microseconds since the Unix epoch.
     pub fn due_us(&self) -> i64 {
         match self.action {
             LeaderAction::Schedule { due_us, .. } => due_us,
@@ -72,7 +74,7 @@ impl LeaderTasks {
         }
     }
 
-    /// Returns the tasks in the order in which they are due.
+    /// Returns the tasks, earliest due time first.
     pub fn by_due_time(&self) -> impl Iterator<Item = (&LeaderTaskName, &LeaderTask)> {
         self.by_due.values().map(|name| (name, &self.by_name[name]))
     }
@@ -155,8 +157,8 @@ impl Streams {
         }
     }
 
-    /// If `record` fulfils a leader task, removes that task. Returns false if the task is already gone, or if the task
-    /// is a schedule whose message was deleted. Returns true for a record that fulfils no task.
+    /// Removes the leader task that `record` names. Returns false if the task is already gone, or if the task is a
+    /// schedule whose message was deleted. Returns true otherwise, and also if `record` names no task.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

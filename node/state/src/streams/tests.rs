@@ -152,7 +152,8 @@ impl StreamFixture {
         .remove(0)
     }
 
-    /// Searches like a node does, and returns the offset and the attempt of each delivered message.
+    /// Imitates a node: searches for messages, and then requests their delivery. Returns `(offset, attempt)` for each
+    /// delivered message.
     fn deliver(&mut self) -> Vec<(u64, u64)> {
         let key = Key::nats("S", "c");
         let plan = |skip_to| {

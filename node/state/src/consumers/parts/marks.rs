@@ -16,15 +16,16 @@ const MAX_MARKED_RANGES: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeadLetterMarks {
-    /// The [`Topic::created_index`] of the dead-letter topic to which the offsets belong.
+    /// Identifies the dead-letter topic that the marked offsets point into. The value is that topic's
+    /// [`Topic::created_index`].
     scope: u64,
     /// The marked ranges, as a map from the first offset to the last offset.
     ranges: BTreeMap<u64, u64>,
     /// The number of dead letters that are marked as redriven or dropped. Deleted letters still count. Letters that are
     /// older than the consumer do not.
     count: u64,
-    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may already
-    /// have redriven or dropped them, so a request affects them only if it names them explicitly. The offset is 0
+    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name might
+    /// already have redriven or dropped these letters, so a request must name them explicitly to affect them. Always 0
     /// before log format 4.
     inherited: u64,
 }
@@ -49,8 +50,8 @@ impl DeadLetterMarks {
         self.scope == dead.created_index
     }
 
-    /// Makes the marks refer to a restored dead-letter topic, which has the same offsets. `scope` is that topic's
-    /// `created_index`.
+    /// Attaches the marks to a dead-letter topic that was restored. Pass the restored topic's `created_index` as
+    /// `scope`. A restore preserves offsets, so the marks stay valid.
     pub(crate) fn rebind_to_topic(&mut self, scope: u64) {
         self.scope = scope;
     }
@@ -75,8 +76,8 @@ impl DeadLetterMarks {
         self.end_of_range(offset).is_some()
     }
 
-    /// Forgets the marks of deleted letters. Returns true if the topic `dead` was created anew, which invalidates all stored
-    /// offsets.
+    /// Removes the marks of letters that the topic `dead` has deleted from its start. If the topic itself was deleted
+    /// and created again, its offsets have restarted, so this removes all marks and returns true.
     pub(crate) fn sync_with_topic(&mut self, dead: &Topic) -> bool {
         let is_other = !self.belong_to(dead);
         if is_other {
@@ -114,8 +115,8 @@ impl DeadLetterMarks {
         self.end_of_range(offset).map_or(offset, |last| last + 1)
     }
 
-    /// Returns whether the topic `dead` may have an open letter that is older than the consumer. A letter is open if it
-    /// has been neither redriven nor dropped.
+    /// Returns whether the topic `dead` holds a letter that is older than the consumer and is not marked as redriven or
+    /// dropped. Checks only the first 256 stored letters.
     pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
         const MOST_VISITS: usize = 256;
         let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));
@@ -126,7 +127,7 @@ impl DeadLetterMarks {
             && inherited.any(|offset| !dead.is_ended(offset) && self.end_of_range(offset).is_none())
     }
 
-    /// Returns the last offset of the range that contains `offset`.
+    /// Returns the last offset of the marked range that contains `offset`, or `None` if `offset` is not marked.
     fn end_of_range(&self, offset: u64) -> Option<u64> {
         let (_, last) = self.ranges.range(..=offset).next_back()?;
         Some(*last).filter(|last| *last >= offset)

@@ -1,5 +1,7 @@
-//! The state that only NATS consumers use. It stays empty in a group. A *kept* message is no longer pending, but is not
-//! acknowledged either, so the consumer still needs its record.
+//! The state that only NATS consumers use. It stays empty in a group.
+//!
+//! A *kept* message is neither pending nor acknowledged, for example because it has used up its attempts. The consumer
+//! still needs the record of a kept message.
 
 mod turns;
 
@@ -7,7 +9,8 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::turns::NodeRotation;
 
-/// Maximum size of [`NatsState::kept_offsets`]. Beyond it, the oldest message counts as acknowledged.
+/// Maximum size of [`NatsState::kept_offsets`]. When the set grows beyond this size, its oldest message is removed and
+/// treated as acknowledged.
 const MAX_KEPT: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -128,8 +128,8 @@ impl Observers {
         self.history.add(kind, seen.offset, Some(seen.job), context)
     }
 
-    /// Records the timeout of a NATS message after the fact. No code runs at its deadline, so the timeout is noticed
-    /// only at the message's next transition.
+    /// Adds a backdated timeout to the history if the last delivery of a NATS message was not answered. No code runs at
+    /// the deadline of a NATS message, so the consumer notices the timeout only at the message's next transition.
     fn record_past_timeout(&mut self, seen: ObservedJob<'_>, context: &Context<'_>) {
         let job = seen.job;
         if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {

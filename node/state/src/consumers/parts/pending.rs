@@ -29,7 +29,7 @@ pub(crate) type Schedule = PagedSet<(u64, u64)>;
 /// What a job in [`PendingPlace::Waiting`] or [`PendingPlace::Watched`] waits for. Each variant has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// The job waits for its next delivery, which may go to any holder.
+    /// The job waits for its next delivery. Any member or pull can receive it.
     Retry,
     /// The job is isolated: it waits for a worker that has no other job.
     Alone,
@@ -37,7 +37,8 @@ pub(crate) enum WaitReason {
     Letter,
     /// The job is cancelled or its record is deleted ([`PendingJob::fate`]). It ends when it becomes due.
     End,
-    /// The job is running but has lost its worker ([`PendingPlace::Watched`]). Its attempt ends when it becomes due.
+    /// The job counts as running, but no worker holds it any more ([`PendingPlace::Watched`]). It waits for its
+    /// deadline, which ends the attempt.
     Deadline,
     /// The job sleeps, and is woken when it becomes due.
     Sleep,
@@ -51,7 +52,8 @@ pub(crate) struct PendingCounts {
     states: [u64; 7],
     /// The number of running jobs that have a holder.
     pub held: u64,
-    /// The number of jobs that a worker may be processing, including cancelled ones.
+    /// The number of jobs that workers might still be processing. This includes jobs that were cancelled while they
+    /// ran.
     pub at_workers: u64,
     pub error_bytes: u64,
     /// The number of sleeping jobs, which also count as retrying. `woken` counts the jobs that have woken and await
@@ -100,7 +102,8 @@ pub(crate) struct PendingJobs {
     parked: BTreeSet<u64>,
     /// The jobs for which [`PendingJob::sleeps_with_key`] holds.
     locked_sleepers: PagedSet<u64>,
-    /// The number of redriven or parked jobs that refer to a dead letter through [`RareFields::copy`].
+    /// The number of redriven or parked jobs that point to a dead letter through [`RareFields::copy`]. While this count
+    /// is above 0, the consumer needs its dead letters.
     copies: u64,
 }
 
@@ -160,7 +163,7 @@ impl PendingJobs {
         &self.parked
     }
 
-    /// Returns whether a redriven or parked job needs its dead letter.
+    /// Returns whether any pending job points to a dead letter. Only redriven and parked jobs store such an offset.
     pub(crate) fn needs_dead_letters(&self) -> bool {
         self.copies > 0
     }
@@ -181,13 +184,15 @@ impl PendingJobs {
             .or(self.max_attempts)
     }
 
-    /// Returns whether a job must have no further attempt.
+    /// Returns whether `job` must not be delivered again, because a worker has rejected it or it has used up its
+    /// attempts.
     pub(crate) fn is_exhausted(&self, job: &PendingJob) -> bool {
         job.failure == Some(Failure::Rejected)
             || self.max_attempts_of(job).is_some_and(|max| job.attempts >= max)
     }
 
-    /// Returns the jobs that become exhausted, or stop being exhausted, if the limit of attempts changes to `new`.
+    /// Returns the jobs whose `is_exhausted` result can change when the consumer's `max_attempts` becomes `new`: those
+    /// with an attempt count between the old and the new limit. Skips jobs that set their own limit.
     pub(crate) fn affected_by_attempt_limit(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
         let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
         let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
@@ -196,8 +201,8 @@ impl PendingJobs {
             .map(|(offset, _)| *offset)
     }
 
-    /// Sets `format_rules`, which selects the rules of a log format, and the limit of attempts. The caller must first remove
-    /// every job that would move to another schedule.
+    /// Sets the rules of the log format and the limit of attempts. Both decide which schedule a job belongs in, and
+    /// this function moves no job. So the caller must first remove every job whose schedule would change.
     pub(crate) fn set_rules(&mut self, format_rules: FormatRules, max_attempts: Option<u64>) {
         (self.format_rules, self.max_attempts) = (format_rules, max_attempts);
     }
@@ -223,7 +228,7 @@ impl PendingJobs {
     /// Normalizes the fields of a job before it is inserted.
     pub(crate) fn normalize_job(&self, job: &mut PendingJob) {
         self.format_rules.strip_unstored_fields(job);
-        // Take the job out of its lane's due jobs if it can no longer be delivered.
+        // A cancelled, deleted or exhausted job can no longer be delivered, so remove it from its lane's due jobs.
         if job.place == PendingPlace::Due && (job.fate.is_some() || self.is_exhausted(job)) {
             job.place = PendingPlace::Waiting;
         }
@@ -275,7 +280,8 @@ impl PendingJobs {
         std::mem::replace(self, Self::new(self.format_rules, self.max_attempts)).all
     }
 
-    /// Edits a job in place, without rescheduling it. So `change` may only give the job a key or a lane.
+    /// Calls `change` on the job at `offset`. The job is not rescheduled afterwards, so `change` must only set the
+    /// job's key or lane.
     pub(crate) fn set_key_or_lane(&mut self, offset: u64, change: impl FnOnce(&mut PendingJob)) {
         if let Some(job) = self.all.get_mut(&offset) {
             change(job);
@@ -285,8 +291,8 @@ impl PendingJobs {
         }
     }
 
-    /// Returns whether rebuilding the schedules and counters from the jobs, `format_rules` and `max_attempts` gives the same
-    /// values.
+    /// Checks the schedules and counters: rebuilds them from the jobs with `format_rules` and `max_attempts`, and
+    /// returns whether the result equals `self`.
     pub(crate) fn is_consistent(&self, format_rules: FormatRules, max_attempts: Option<u64>) -> bool {
         let mut rebuilt = Self::new(format_rules, max_attempts);
         for (offset, job) in self.all.iter() {
@@ -323,11 +329,11 @@ const END_REASONS: [Option<EndReason>; 4] = [
     Some(EndReason::Purged),
     Some(EndReason::Lost),
 ];
-/// A flag in the byte that encodes a job's `failure` and `fate` fields. If it is set, the encoding also has the job's
+/// A flag in the byte that encodes a job's `failure` and `fate` fields. It is set if the encoded job includes its
 /// `terms`.
 const HAS_TERMS: u8 = 32;
-/// The multiplier that moves an index into `STEP_USES` to the top two bits of a byte. An encoded job stores its `steps` in
-/// those bits of its failure byte.
+/// An encoded job stores its `steps` field in the top two bits of its failure byte. The stored value is an index into
+/// `STEP_USES`, multiplied by this constant.
 const STEP_USE_MULTIPLIER: u8 = 64;
 const STEP_USES: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
 

@@ -1,5 +1,5 @@
-//! The delivery counters and the acknowledgement floor of a consumer, as NATS clients see them. The count of deliveries
-//! also gives each receipt its number.
+//! The delivery counters and the acknowledgement floor of a consumer, as NATS clients see them. The delivery counter
+//! also numbers the receipts.
 
 use wiber_protocol::{codec::Compact, wire};
 
@@ -29,7 +29,7 @@ impl Progress {
         self.delivered.0 + 1
     }
 
-    /// Counts the delivery that `job` has just had.
+    /// Counts a delivery of `job`. `job.attempts` must already include this delivery.
     pub(crate) fn count_delivery(&mut self, offset: u64, job: &PendingJob) {
         self.delivered.0 += 1;
         self.redeliveries += u64::from(job.attempts > 1);
@@ -39,7 +39,8 @@ impl Progress {
         }
     }
 
-    /// Notes that the records up to `offset` are delivered or deleted.
+    /// Raises the highest delivered offset to `offset`, unless it is higher already. Deleted records count as delivered
+    /// here.
     pub(crate) fn advance_delivered_to(&mut self, offset: u64) {
         self.delivered.1 = self.delivered.1.max(offset);
     }
@@ -48,8 +49,8 @@ impl Progress {
     pub(crate) fn record_transition(&mut self, transition: Transition<'_>, job: &PendingJob) {
         match transition {
             Transition::Dead { .. } | Transition::GivenUp => self.exhausted += 1,
-            // A group does not count a redelivery that was never sent. A NATS consumer (holder 0) does, like
-            // `nats-server`.
+            // The redelivery was never sent, so a group subtracts it from the count. A NATS consumer (holder 0) keeps
+            // counting it, to match `nats-server`.
             Transition::Unsent if job.holder > 0 && job.attempts > 1 => {
                 self.redeliveries = self.redeliveries.saturating_sub(1);
             }
@@ -57,9 +58,9 @@ impl Progress {
         }
     }
 
-    /// Advances the acknowledgement floor after the job at `offset` has ended. The floor stays below `first`, the
-    /// oldest pending job. It also stays below `passed`, the offset of the oldest undelivered job that waited for its
-    /// key or lane.
+    /// Advances the acknowledgement floor after the job at `offset` has ended. The floor must stay below two unfinished
+    /// jobs. `first` is the oldest pending job. `passed` is the offset of the oldest job that was skipped because it
+    /// had to wait for its key or lane.
     pub(crate) fn advance_ack_floor(
         &mut self,
         offset: u64,

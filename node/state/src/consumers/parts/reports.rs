@@ -1,5 +1,6 @@
-//! Defines the events that a queue's group reports so that the cards of its jobs (`crate::jobs`) get updated. The group
-//! does not hold the cards itself: there can be millions of cards, and a consumer is always saved as a whole.
+//! Defines the events that a queue's group reports about its jobs. The state uses these events to update each job's
+//! card (`crate::jobs`). The cards are stored outside the group, because there can be millions of them and a consumer
+//! is always saved as a whole.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub(crate) enum CardReport {
     /// The group was created, or the log has switched to format 5. From now on, the queue's jobs get cards.
     Opened,
     Closed,
-    /// The group was moved or its filter has changed, so the state of any job may have changed.
+    /// The group's position or filter has changed. This can change the state of any job.
     Moved,
     /// Something has happened to the job at this offset.
     Job(u64, JobEvent),
@@ -36,10 +37,10 @@ pub(crate) enum JobEvent {
         /// When the member joined, by the replicated clock. `None` for a pull.
         joined_ms: Option<u64>,
     },
-    /// The last attempt has reached no worker.
+    /// The job's latest delivery was never sent to a worker.
     Unsent,
     AttemptEnded(AttemptOutcome),
-    /// The job is cancelled, and a worker still has it.
+    /// The job was cancelled while a worker is running it. The job ends only when that attempt ends.
     Doomed,
     Dead {
         letter: u64,

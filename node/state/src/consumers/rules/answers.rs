@@ -17,7 +17,8 @@ use crate::consumers::{
 };
 
 impl Consumer {
-    /// Returns the id that the consumer's receipts carry. It differs after the consumer is created again or reset.
+    /// Returns the consumer id that is written into each receipt. The id changes when the consumer is created again or
+    /// reset, so older receipts expire.
     pub fn receipt_id(&self) -> u64 {
         match self.kind {
             Kind::Group => self.id,
@@ -129,9 +130,9 @@ impl Consumer {
             },
             Ack::InProgress => {
                 let due_ms = self.attempt_deadline_ms(job.attempts, now_ms);
-                // If the holder (member or pull) still has the job, extend only the holder's deadlines and leave the
-                // job unchanged. Do the same if the holder has already nacked the job. The job's `due_ms` is then the
-                // end of the nack's delay, which a late extension must not overwrite.
+                // Extend only the deadlines stored in the holder (member or pull), and leave the job unchanged, in two
+                // cases. First, the holder still has the job. Second, the holder has already nacked the job:
+                // `job.due_ms` is then the end of the nack's delay, and a late extension must not overwrite it.
                 if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
                 {
                     let (holder, delivery) = (job.holder, job.delivery);

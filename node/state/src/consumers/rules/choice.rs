@@ -33,7 +33,7 @@ const MAX_PLAN_BYTES: u64 = 2 << 20;
 /// One dispatch makes at most this many deliveries from lanes.
 const MAX_LANE_DELIVERIES: usize = 16_384;
 
-/// Which jobs a receiver may get.
+/// The kinds of jobs that `choose_jobs` is allowed to select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EligibleJobs {
     /// New jobs and retries.
@@ -42,11 +42,11 @@ pub(crate) enum EligibleJobs {
     Isolated,
 }
 
-/// The limits on the jobs that one call of `choose` or `plan` may select.
+/// Limits how many and which jobs one call of `choose_jobs` or `plan_deliveries` selects.
 #[derive(Clone, Copy, Debug)]
 pub struct ChoiceLimits {
     pub count: u64,
-    /// The search for new records may start at this offset, because the caller has found none at lower offsets.
+    /// The caller has found no new record below this offset, so the search can start here.
     pub skip_to: u64,
     pub(crate) max_bytes: u64,
     pub(crate) takes: EligibleJobs,
@@ -69,7 +69,7 @@ impl ChoiceLimits {
 /// The result of `Consumer::choose_jobs`. The jobs themselves go to its callback.
 #[derive(Default)]
 pub(crate) struct ChosenJobs {
-    /// Whether calling `choose` again right away could find more jobs.
+    /// Whether calling `choose_jobs` again right away could find more jobs.
     pub has_more: bool,
     /// `(offset, attempts)` of each job that has used up its attempts. Used only in log format 2, where these jobs do
     /// not become dead letters.
@@ -86,7 +86,8 @@ enum NextChoice {
 
 impl Consumer {
     /// Chooses the jobs to deliver next, and calls `take` with each job's offset and lane. `take` must deliver the job
-    /// and return true. For an isolated job only, `take` may return false, and then no further job is chosen.
+    /// and return true. The one exception is an isolated job: `take` can refuse it by returning false, which ends the
+    /// selection.
     pub(crate) fn choose_jobs(
         &mut self,
         wanted: ChoiceLimits,
@@ -202,9 +203,8 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // Reset the backlog's position to `plan.next`, because the calls of `take` may have advanced it too far.
-            // That happens if a node has returned an unsent message that belonged to a deleted consumer with the same
-            // name.
+            // Set the backlog's position back to `plan.next`, in case `take` has advanced it too far. That happens
+            // after a node reports an unsent message of a deleted consumer that had the same name as this consumer.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
@@ -214,7 +214,8 @@ impl Consumer {
         }
     }
 
-    /// Tells the members which jobs were deleted before they could be delivered. `start` is the topic's first offset.
+    /// Records the range of jobs that were deleted before their delivery, so that the members are notified. `start` is
+    /// the topic's first offset.
     fn report_deleted_jobs(&mut self, plan: &DeliveryPlan, start: u64) {
         let next = self.backlog.stored_position();
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
@@ -224,7 +225,7 @@ impl Consumer {
         }
     }
 
-    /// Implements `choose` for a consumer with lanes. Returns whether another call could find more jobs.
+    /// Implements `choose_jobs` for a consumer with lanes. Returns whether another call could find more jobs.
     fn choose_by_lanes(
         &mut self,
         wanted: ChoiceLimits,
@@ -258,7 +259,7 @@ impl Consumer {
         true
     }
 
-    /// Chooses one job. `takes_due` says whether it may be a redelivery.
+    /// Chooses the next job from the lanes. If `takes_due` is false, skips redeliveries and chooses only a new job.
     fn next_in_lanes(&mut self, takes_due: bool, steps: &mut usize, context: &Context<'_>) -> NextChoice {
         let (source, now_ms) = (context.source, context.now_ms);
         while !self.is_halted(now_ms) {
@@ -300,7 +301,7 @@ impl Consumer {
     }
 
     /// Moves the due retries into their lanes. Also reopens each lane that is no longer deferred or blocked by its rate
-    /// limit. Returns whether a job may be chosen now.
+    /// limit. Returns whether the caller can go on to choose a job.
     fn prepare_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
         if !self.backlog.register_job_request() {
             return false;
@@ -316,8 +317,8 @@ impl Consumer {
         self.backlog.reopen_due_lanes(context.now_ms, steps)
     }
 
-    /// Returns the offset of the first due job that is isolated (must run alone, because it has crashed workers), if
-    /// the limits let it start.
+    /// Returns the offset of the first isolated job that is due and that the limits allow to start. An *isolated* job
+    /// must run alone, because it has crashed workers.
     fn next_isolated(&mut self, context: &Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         loop {
@@ -380,18 +381,20 @@ impl Consumer {
         Some(self.deferred_until_ms(due_ms).unwrap_or(due_ms))
     }
 
-    /// Returns the next time at which a job may become deliverable without any request, for example at the end of a
-    /// backoff.
+    /// Returns the next time when a job could become deliverable just because time has passed, for example when a
+    /// backoff ends.
     pub fn next_deliverable_ms(&self, now_ms: u64) -> Option<u64> {
         if self.backlog.has_lanes() {
-            // Ignore the jobs that are already due: they wait for a limit, not for a time.
+            // Ignore the jobs that are already due. A limit is blocking those jobs, so their due times do not tell when
+            // they can start.
             self.next_due_after_ms(now_ms)
         } else {
             self.deferred_until_ms(now_ms).or(self.next_due_ms())
         }
     }
 
-    /// Returns the next time after `now_ms` at which a job is due, a deferral ends or a rate allows more.
+    /// Returns the first time after `now_ms` when a job becomes due, a deferral ends, or a rate limit allows another
+    /// start.
     pub(crate) fn next_due_after_ms(&self, now_ms: u64) -> Option<u64> {
         let later = |wait| {
             Some(

@@ -31,12 +31,13 @@ pub(crate) enum UnneededRecords {
     /// Jobs that are done or dead.
     Jobs,
     Cancelled,
-    /// Messages that were sent and need no acknowledgement. A topic with `retention: done` does not treat them as ended
-    /// just because they were sent.
+    /// Messages that were sent and need no acknowledgement. Sending is not enough for `retention: done`: a topic with
+    /// that setting does not count these messages as ended.
     Sent,
     /// Dead letters that were redriven or dropped. The offsets refer to the consumer's dead-letter topic.
     Letters,
-    /// Any record may have become unneeded, because the consumer was deleted or moved, or its filter has changed.
+    /// No specific record: the consumer was deleted or moved, or its filter has changed. After such a change, any
+    /// record could be unneeded.
     Interest,
 }
 
@@ -55,9 +56,9 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.count_skipped_records(source).0;
-        // Infer the consumer's start offset, which older log formats did not store. If the consumer has reached as many
-        // jobs as there are offsets before its cursor, it must have started at offset 1, provided that no job was
-        // counted twice. Otherwise use its current position as the start.
+        // Infer the consumer's start offset, which older log formats did not store. The consumer must have started at
+        // offset 1 if `reached` equals the number of offsets before its position, and no job was counted twice. In all
+        // other cases, use the current position as the start.
         let first = if reached + 1 == self.backlog.stored_position()
             && self.marks.count() == 0
             && !self.observers.history.has_duplicate_first_attempt()
@@ -108,8 +109,8 @@ impl Consumer {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }
 
-    /// Completes a change of the consumer, and reports the ended jobs to their cards and to the history. Calls `report`
-    /// for the records that the consumer no longer needs.
+    /// Completes a change of the consumer. Reports the jobs that have ended, so that their cards and the history are
+    /// updated. Calls `report` for the records that the consumer no longer needs.
     pub(crate) fn finish_change(
         &mut self,
         context: &Context<'_>,
@@ -161,9 +162,10 @@ impl Consumer {
         }
     }
 
-    /// Counts the consumer's jobs by state at the time `now_ms`. For a consumer with a filter, pass as `backlog` the
-    /// number of matching records that the consumer has not reached yet. With `None`, all records that it has not
-    /// reached count as waiting.
+    /// Counts the consumer's jobs by state at the time `now_ms`.
+    ///
+    /// For a consumer with a filter, `backlog` is the number of matching records ahead of the consumer's position. If
+    /// `backlog` is `None`, every record ahead of that position counts as waiting.
     pub fn counts(&self, key: &Key, topics: &Topics, now_ms: u64, backlog: Option<u64>) -> JobCounts {
         let (source, tally) = (self.source(key, topics), |state| {
             self.pending().tally().count_in_state(state)

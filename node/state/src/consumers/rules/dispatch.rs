@@ -22,12 +22,11 @@ use crate::consumers::{
     parts::{backlog::max_search_steps, free_holders::FreeHolders, holders::Holder, pending::WaitReason},
 };
 
-/// A grace period for a group's only worker, in acknowledgement timeouts. During this period the worker still gets its
-/// full number of jobs even though it does not answer, because it may be collecting a batch.
+/// How many acknowledgement timeouts a group's only worker can stay silent and still receive its full number of jobs.
+/// The worker might be collecting a batch before it answers.
 const BATCH_GRACE_TIMEOUTS: u64 = 3;
-/// A group's only member counts as hung after it has been silent for about `RECORDS_TO_HANG * max_deliveries`
-/// acknowledgement timeouts. That is long enough for `HUNG_AFTER_RECORDS` records to use up their attempts, one after
-/// another.
+/// A group's only member counts as hung after it has been silent for about `HUNG_AFTER_RECORDS * max_deliveries`
+/// acknowledgement timeouts. In that time, this many records can use up their attempts, one after another.
 const HUNG_AFTER_RECORDS: u64 = 4;
 /// One dispatch stops after it has *set aside* about this many jobs, and the next log entry continues. A job is set
 /// aside if it has stored steps and no worker that supports steps has free capacity.
@@ -72,9 +71,9 @@ impl Consumer {
             + (self.backlog.stored_position() - before.1).min(max_search_steps() as u64)
     }
 
-    /// Delivers jobs to the members: first the isolated jobs (those that must run alone), then jobs for the responsive
-    /// members, and finally jobs for the members that have not answered since a timeout. Returns the time of the next
-    /// dispatch.
+    /// Delivers jobs to the members, and returns the time of the next dispatch. Isolated jobs, which must run alone,
+    /// are delivered first. Then the responsive members receive jobs. The silent members, which have not answered since
+    /// a timeout, come last.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         let pulled_until_ms = self.puller_present_until_ms(now_ms);
@@ -120,17 +119,17 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // If no job is left to answer, treat all members as responsive again. A member that has timed out proves that
-        // it is alive by answering a job, which it now cannot do. Parked and sleeping jobs do not count as left,
-        // because they can stay pending for days.
+        // A member that has timed out becomes responsive again by answering a job. If no job is left to answer, the
+        // member would stay silent, so mark all members as responsive. Ignore parked and sleeping jobs here, because
+        // they can stay pending for days.
         if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping_count() {
             self.holders.mark_all_responsive();
         }
         earliest([again_ms, self.next_due_after_ms(now_ms)])
     }
 
-    /// A worker counts as present for two acknowledgement timeouts after its pull. Returns the end of that period, or
-    /// `None` if the period is over.
+    /// A pulling worker counts as present for two acknowledgement timeouts after its last pull. Returns the end of that
+    /// period, or `None` if no pulling worker is present.
     pub(crate) fn puller_present_until_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.active_ms + 2 * self.attempt_deadline_ms(1, 0))
             .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
@@ -166,10 +165,12 @@ impl Consumer {
         }
     }
 
-    /// Returns until when redeliveries are paused, if all members hang. The pause keeps the jobs from using up their
-    /// attempts. Redeliveries never stop entirely, because some workers report a failure by simply not answering.
-    /// Instead, each pause is twice as long as the one before. Without `max_deliveries`, there is no pause. Only the
-    /// members that `counts` accepts are considered.
+    /// Returns the end of the current pause in redeliveries, or `None` if there is no pause. Redeliveries pause when
+    /// all members that match `counts` hang, so that the jobs do not use up their attempts. A group without
+    /// `max_deliveries` never pauses.
+    ///
+    /// Each pause is twice as long as the previous pause. Redeliveries never stop entirely, because some workers report
+    /// a failure by simply not answering.
     fn redelivery_paused_until_ms(&self, now_ms: u64, counts: fn(&Holder) -> bool) -> Option<u64> {
         let since_ms = self
             .members()
@@ -273,8 +274,8 @@ impl Consumer {
         if recalls {
             self.recall_set_aside_jobs(context);
         }
-        // Choose jobs in a loop, to replace those that get set aside. A job with steps is set aside if no free worker
-        // supports steps.
+        // Some chosen jobs are not delivered: a job with steps is set aside if no free worker supports steps. So loop,
+        // and choose replacements for those jobs.
         let mut set_aside = 0;
         while set_aside < MOST_SET_ASIDE {
             let (wanted, before) = (

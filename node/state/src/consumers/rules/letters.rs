@@ -1,9 +1,10 @@
-//! Dead letters: when a record needs one, and how it is redriven or dropped.
+//! Decides when a record needs a dead letter, and redrives or drops dead letters.
 //!
-//! The state has no message bodies, so the leader reads an exhausted record and publishes a copy. Applying that copy
-//! both stores the dead letter and ends the original job. A redrive deletes nothing: it *marks* the dead letter as
-//! handled, and makes the original's offset pending again. If the original is deleted, the dead letter is delivered
-//! instead.
+//! The state stores no message bodies. So when a record has used up its attempts, the leader reads the record and
+//! publishes a copy. Applying that copy both stores the dead letter and ends the original job.
+//!
+//! A redrive deletes nothing. It *marks* the dead letter as handled, and makes the original record's offset pending
+//! again. If the original record is deleted, the dead letter is delivered instead.
 
 use std::sync::Arc;
 
@@ -104,8 +105,8 @@ impl Consumer {
         if self.marks.is_full() {
             return WorkOutcome::TooManyMarks;
         }
-        // Skip the letters whose original offset is beyond the topic's end. The topic may have been deleted and
-        // restarted at offset 1 since the node checked the request.
+        // Skip a letter if its original offset is beyond the topic's end. This happens if the topic was deleted and
+        // created again, starting at offset 1, after the node checked the request.
         let is_checked = redrives && self.format_rules.ignores_stale_dead_letters();
         let end = if is_checked {
             context.source.topic.high_watermark

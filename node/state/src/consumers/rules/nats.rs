@@ -43,8 +43,8 @@ pub struct Delivery {
     pub grants: Vec<DeliveryGrant>,
     /// The id that the consumer's receipts carry, see [`Consumer::receipt_id`].
     pub receipt_id: u64,
-    /// Whether the node itself must acknowledge the messages after sending them. This is the case if the clients send
-    /// no acknowledgements, but the stream must keep each message until it is sent.
+    /// Whether the node must acknowledge the messages itself, once it has sent them. True if clients send no
+    /// acknowledgements but the stream must keep each message until it is sent.
     pub awaits_sending: bool,
     /// `(offset, attempts)` for each message whose last attempt was not acknowledged. Used only before log format 3.
     pub exhausted: Vec<(u64, u64)>,
@@ -116,8 +116,8 @@ impl Consumer {
         has_ended
     }
 
-    /// Applies an acknowledgement to a message that is no longer pending. Returns `Some(true)` if the message has now
-    /// ended, `Some(false)` if it is pending again, and `None` if the caller must handle the acknowledgement.
+    /// Applies `ack` to a *kept* message, which is neither pending nor acknowledged. Returns `Some(true)` if the
+    /// message has now ended, `Some(false)` if it is pending again, and `None` if the caller must handle `ack`.
     fn acknowledge_kept(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
         let (step, state) = match ack {
             Ack::Done => (Step::Acknowledged, JobState::Done),
@@ -150,8 +150,8 @@ impl Consumer {
             return true;
         }
         if was_kept {
-            // The consumer gave up the message before the node reported it as unsent. Undo that, and do not count the
-            // attempt.
+            // The consumer stopped redelivering the message before the node reported its last delivery as unsent. That
+            // delivery must not count as an attempt, so make the message pending again.
             self.progress.exhausted = self.progress.exhausted.saturating_sub(1);
             self.add_history_event(Step::Unsent, offset, context);
             self.requeue(offset, None, context);
@@ -190,9 +190,9 @@ impl Consumer {
         }
     }
 
-    /// Returns how long to delay a message that the client has nacked with `delay_ms` after `attempts` attempts. As in
-    /// `nats-server`, that is `delay_ms + current timeout - first timeout`, with the timeouts taken from `backoff`. For
-    /// a group, the result is just `delay_ms`.
+    /// Returns the delay before a redelivery, after a client has nacked attempt number `attempts` and asked for
+    /// `delay_ms`. A group uses `delay_ms` unchanged. A NATS consumer copies `nats-server`, and uses `delay_ms +
+    /// current timeout - first timeout`, where both timeouts come from `backoff`.
     pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
         if delay_ms == 0 || !self.format_rules.has_receipts() {
             return delay_ms;
@@ -234,8 +234,9 @@ impl Consumer {
         })
     }
 
-    /// Returns the milliseconds since the message was delivered or its deadline was last extended, for the advisory
-    /// about its acknowledgement. Returns `None` if the message is not in the sample that `sample_percent` selects.
+    /// Returns how long the client took to acknowledge the message, in milliseconds, for an advisory. The time counts
+    /// from the delivery or from the last extension of the deadline. Returns `None` if the message is not in the sample
+    /// that `sample_percent` selects.
     pub(crate) fn sampled_ack_latency_ms(&self, offset: u64, now_ms: u64) -> Option<u64> {
         let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
         let pending = self
@@ -283,9 +284,9 @@ impl Consumer {
     }
 
     pub(crate) fn keep_unacked(&mut self, offset: u64) {
-        // Adding this message to the kept (unacknowledged, not pending) messages may evict the oldest one. Count the
-        // evicted message as lost, unless the consumer needs no acknowledgements: its messages already count as done
-        // when they are delivered.
+        // The set of kept messages (unacknowledged, but not pending) has a size limit, so `keep` can evict the oldest
+        // message. Count that message as lost. The exception is a consumer that needs no acknowledgements: it has
+        // already counted the message as done at its delivery.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -294,7 +295,8 @@ impl Consumer {
         }
     }
 
-    /// Returns when a NATS consumer without dead letters must next give up a message.
+    /// Returns when the next message with no attempts left is due to be given up. Returns `None` for a group, and for a
+    /// NATS consumer with dead letters.
     pub(crate) fn give_up_ms(&self) -> Option<u64> {
         let gives_up = self.kind == Kind::Nats && !self.definition.rules.has_dead_letters;
         self.pending()
@@ -360,8 +362,9 @@ impl Consumer {
         true
     }
 
-    /// Counts the end of a message that was kept in the stream although it is no longer pending. A message that needs
-    /// no acknowledgement was already counted as done at its delivery, and is not counted twice.
+    /// Counts the end of a *kept* message (neither pending nor acknowledged) in the ledger, under `state`. With
+    /// `AckPolicy::None`, the message already counted as done at its delivery. It then stays done, and is not counted
+    /// twice.
     fn count_kept_end(&mut self, offset: u64, state: JobState) {
         if self.definition.ack_policy == AckPolicy::None {
             self.uncount_done();
@@ -415,8 +418,8 @@ impl Consumer {
         (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
     }
 
-    /// Returns whether a pending job ends as soon as its message is deleted. The job stays pending in two cases: a dead
-    /// letter holds a copy of the message, or the job is still running and must keep its key locked.
+    /// Returns whether a pending job ends as soon as its message is deleted. Returns false in two cases: a dead letter
+    /// holds a copy of the message, or the job is still running and must keep its key locked.
     fn ends_with_message(pending: &PendingJob) -> bool {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
@@ -471,7 +474,7 @@ impl Consumer {
     ) -> Option<DeliveryGrant> {
         let grant = self.last_delivery(offset);
         if self.format_rules.has_receipts() && !self.definition.is_push {
-            // Count the consumer as in use until the message's deadline, because the worker may be busy until then.
+            // The worker could be busy with the message until its deadline, so count the consumer as in use until then.
             self.mark_active(self.pending().get(&offset).map_or(0, |job| job.due_ms));
         }
         self.nats.release(offset);

@@ -79,8 +79,8 @@ impl Consumer {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether the dead-letter topic `dead` may hold an inherited open letter. A letter is *inherited* if it
-    /// comes from a deleted consumer that had the same name.
+    /// Returns whether the dead-letter topic `dead` appears to hold an open letter from a deleted consumer that had the
+    /// same name. A letter is *open* if it is not marked as redriven or dropped.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }
@@ -95,7 +95,8 @@ impl Consumer {
         all.filter_map(|(_, pending)| pending.copy).collect()
     }
 
-    /// Returns whether the letter at `offset` in the dead-letter topic `dead` was redriven or dropped.
+    /// Returns whether this consumer has marked the letter at `offset` in the dead-letter topic `dead` as redriven or
+    /// dropped. Returns false for a letter that is older than the consumer.
     pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
         offset > self.marks.last_inherited_offset() && self.next_unsettled(dead, offset) > offset
     }

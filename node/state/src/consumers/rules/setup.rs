@@ -26,12 +26,13 @@ use crate::{
 /// Maximum number of pending records of a group.
 const MAX_GROUP_PENDING: u64 = 65_536;
 
-/// Returns how many pending jobs one change of the settings may affect. The limit keeps that entry quick to apply.
+/// Returns the maximum number of pending jobs that one change of the settings is allowed to affect. The limit keeps the
+/// log entry with that change quick to apply.
 fn max_jobs_per_reconfigure() -> usize {
     if cfg!(test) { 64 } else { 65_536 }
 }
 
-/// Returns the id of a group that the record at `origin` creates.
+/// Derives the id of a new group from `origin`, the log position of the record that creates the group.
 pub(crate) fn group_id(origin: Origin) -> u64 {
     origin.log_index << 20 | u64::from(origin.ordinal)
 }
@@ -175,9 +176,11 @@ impl Consumer {
         }
     }
 
-    /// Moves the group to the offset `next`, and forgets its pending jobs. A redriven job stays pending. It would
-    /// otherwise never run, because its dead letter cannot be redriven twice. But if the group will reach that job's
-    /// original record again from `next`, the redriven job is forgotten too.
+    /// Moves the group to the offset `next`, and forgets its pending jobs.
+    ///
+    /// Redriven jobs stay pending. A dead letter cannot be redriven twice, so a forgotten redriven job would never run.
+    /// The exception is a redriven job whose original record is still stored at or after `next`. That job is forgotten,
+    /// because the group will deliver the record again anyway.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.prune_cancelled(next, source);

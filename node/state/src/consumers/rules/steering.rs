@@ -1,8 +1,8 @@
-//! Runs and cancels jobs on request, and ends those whose records are deleted.
+//! Retries and cancels jobs on request, and ends the jobs whose records are deleted.
 //!
-//! A running job is not ended at once, because its worker may still be processing it. The job is only marked with its
-//! *fate*, and ends when the worker answers or the deadline passes. Until then, the job keeps its key locked and counts
-//! towards `max_running`.
+//! A running job is not ended at once, because its worker might still be processing it. Instead, the job's `fate` field
+//! stores how it will end. The job ends when the worker answers or the deadline passes. Until then, the job keeps its
+//! key locked and counts towards `max_running`.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,8 @@ impl Consumer {
         count
     }
 
-    /// Returns whether the job at `offset` waits in the backlog, so that it can be cancelled there.
+    /// Returns whether the record at `offset` is stored and still awaits its first delivery. Such a job is not pending,
+    /// so it must be cancelled in the backlog.
     pub(crate) fn is_in_backlog(&self, offset: u64, source: RecordSource<'_>) -> bool {
         !self.pending().contains_key(&offset)
             && source.topic.record_size(offset).is_some()
@@ -130,7 +131,7 @@ impl Consumer {
         }
     }
 
-    /// Cancels the redriven jobs that a purge has selected. `offsets` is sorted.
+    /// Cancels the redriven jobs at `offsets`, because a purge covers them. `offsets` must be sorted.
     pub(crate) fn cancel_purged_redrives(&mut self, offsets: &[u64], context: &Context<'_>) {
         for offset in offsets {
             let fate = self.pending().get(offset).and_then(|job| job.fate);

@@ -1,9 +1,10 @@
-//! The delivery rules for jobs with steps. Such a job can sleep, and needs a worker whose library supports steps.
+//! The delivery rules for jobs with steps. A job with steps can sleep, and needs a worker whose library supports steps.
 //!
-//! A sleeping job stays pending, so it keeps its key locked. It costs no work until it wakes. A job with steps is
-//! chosen like any other, so lanes and priorities apply. If no worker that supports steps has room then, the job is
-//! *set aside*. It is *recalled* when such a worker has room. So older workers can continue with the other jobs during
-//! a deploy.
+//! A sleeping job stays pending, so it keeps its key locked. It costs no work until it wakes.
+//!
+//! A job with steps is chosen like any other job, so lanes and priorities apply. If no worker that supports steps has
+//! free capacity at that moment, the job is *set aside*. It is *recalled* as soon as one of those workers has capacity.
+//! This lets older workers continue with the other jobs during a deploy.
 
 use crate::consumers::{
     consumer::Consumer,
@@ -13,8 +14,8 @@ use crate::consumers::{
     transition::Transition,
 };
 
-/// One dispatch wakes at most this many sleeping jobs. It also takes at most `MAX_RECALLED_PER_DISPATCH` jobs off the list of jobs
-/// that wait for a worker with support for steps. The next log entry continues with the rest.
+/// One dispatch wakes at most this many sleeping jobs. It also recalls at most `MAX_RECALLED_PER_DISPATCH` of the jobs
+/// that wait for a worker that supports steps. The next log entry continues with the remaining jobs.
 const MAX_WOKEN_PER_DISPATCH: usize = 4_096;
 const MAX_RECALLED_PER_DISPATCH: usize = 64;
 /// Maximum number of sleeping jobs that unlock their keys in one dispatch. The next entry continues with the rest.
@@ -50,9 +51,9 @@ impl Consumer {
         due.len() as u64
     }
 
-    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. Such a job must
-    /// give up the lock. With the setting off, children may have keys, and a child would deadlock if it waited for a
-    /// lock held by its sleeping parent.
+    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. The caller must
+    /// unlock that job. With `order: key` off, child jobs can have keys. A child with the same key as its sleeping
+    /// parent would wait for the parent's lock, and the two would deadlock.
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
         first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())
@@ -71,7 +72,7 @@ impl Consumer {
         count
     }
 
-    /// Returns the offsets of the jobs that workers may be processing. It visits all pending jobs.
+    /// Returns the offsets of the jobs that workers might still be processing. Scans all pending jobs.
     pub(crate) fn offsets_at_workers(&self) -> impl Iterator<Item = u64> {
         self.pending()
             .iter()
@@ -105,18 +106,18 @@ impl Consumer {
             .is_some_and(|job| job.steps != StepUse::None)
     }
 
-    /// Returns whether jobs are set aside for a worker that supports steps, and the consumer is neither paused nor
-    /// deferred.
+    /// Returns whether any job is waiting for a worker that supports steps. Always false while the consumer is paused
+    /// or deferred.
     pub fn has_set_aside(&self, now_ms: u64) -> bool {
         !self.pending().schedule_for(WaitReason::KnowingWorker).is_empty() && !self.is_halted(now_ms)
     }
 
-    /// Returns whether jobs wait for a worker that supports steps, while no member or pull supports them.
+    /// Returns whether a job is waiting for a worker that supports steps, and no member or pull supports steps.
     pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
         self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.supports_steps())
     }
 
-    /// Returns the key whose lock the job at `offset` holds.
+    /// Returns the key of the job at `offset`, if the job currently holds that key's lock.
     pub(crate) fn key_locked_by(&self, offset: u64) -> Option<&str> {
         let job = self.pending().get(&offset)?;
         job.key

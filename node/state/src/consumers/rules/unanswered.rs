@@ -4,8 +4,9 @@
 //!
 //! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest
 //!    deadline. At that time, the leader appends an entry, so that the next dispatch calls [`Consumer::expire_attempts`].
-//! 2. `expire` chooses the transition [`Transition::TimedOut`], and [`Consumer::apply_transition`] tells all parts. The job no
-//!    longer counts for `max_running`. The events, the history and the meter record the timeout.
+//! 2. `expire_attempts` chooses the transition [`Transition::TimedOut`], and [`Consumer::apply_transition`] updates all
+//!    parts of the consumer. The job no longer counts for `max_running`. The events, the history and the meter record
+//!    the timeout.
 //! 3. The attempt was already counted at its delivery. The receipt stays valid until the next delivery, so a late
 //!    answer is accepted.
 //! 4. The job keeps its key locked. A job that ran without the lock (out of turn) now queues for it
@@ -42,8 +43,9 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A pulled job whose second-to-last attempt times out is isolated for its last attempt, if it has had at least this
-/// many attempts. The job may have crashed its worker: with a pull, a crash shows only as a timeout.
+/// A pulling worker's crash shows only as a timeout. So when the second-to-last attempt of a pulled job times out, the
+/// job is suspected of crashing workers, and its last attempt is isolated. This rule applies only after the job has had
+/// at least this many attempts.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -66,9 +68,9 @@ impl Consumer {
             if extends && !self.format_rules.holder_keeps_other_jobs() {
                 self.remove_frozen_member(number, context);
             } else if was_alone && !is_pull && !extends {
-                // An isolated job has timed out at this member. The member may answer only once it has collected a full
-                // batch of jobs. It never gets a full batch while each job is delivered alone, so end the isolation of
-                // all waiting jobs.
+                // An isolated job has timed out at this member. The member might be waiting to collect a full batch of
+                // jobs before it answers. Isolated jobs are delivered alone, so that batch would never fill. Therefore
+                // end the isolation of all waiting jobs.
                 while let Some(offset) = self.pending().first_due(WaitReason::Alone, u64::MAX) {
                     self.apply_transition(offset, Transition::Cleared, context);
                 }
@@ -92,9 +94,9 @@ impl Consumer {
         self.remove_holder(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the expired deadlines of jobs that no member or pull holds, if they are cancelled, deleted or in
-    /// `PendingPlace::Watched`. Runs after every change of a consumer, because the search for jobs to deliver never
-    /// visits these jobs.
+    /// Handles the expired deadlines of two kinds of jobs without a holder (member or pull): cancelled or deleted jobs,
+    /// and jobs in `PendingPlace::Watched`. The search for jobs to deliver never visits these jobs, so this function
+    /// runs after every change of a consumer.
     pub(super) fn expire_unheld_jobs(&mut self, context: &Context<'_>) {
         self.expire_watched_jobs(context);
         self.end_cancelled_or_deleted(context);
@@ -176,8 +178,8 @@ impl Consumer {
                 Parting::Left { .. } => Transition::Crashed {
                     due_ms: context.now_ms + self.crash_delay_ms(offset),
                 },
-                // This is the job's last attempt, so keep the full deadline. The worker may still acknowledge the job,
-                // which avoids a dead letter.
+                // This is the job's last attempt, so do not shorten its deadline. If the worker still acknowledges the
+                // job in time, the job needs no dead letter.
                 _ if self.pending().is_exhausted(&self.pending()[&offset]) => Transition::Orphaned { due_ms },
                 _ => Transition::Orphaned {
                     due_ms: due_ms.min(context.now_ms + grace_ms),

@@ -15,7 +15,7 @@ fn fail(case: &mut GroupFixture, offset: u64, error: String) {
     case.answer(offset, Verdict::Nack { delay_ms, error });
 }
 
-/// Returns those of the `texts` that a snapshot contains.
+/// Takes a snapshot, and returns each of the `texts` that occurs in its encoded bytes.
 fn texts_in_snapshot<'a>(case: &GroupFixture, texts: &[&'a str]) -> Vec<&'a str> {
     let snapshot = String::from_utf8_lossy(&case.state.snapshot().encode().unwrap()).into_owned();
     texts

@@ -1,4 +1,4 @@
-//! Tests queues, the seven job states, and the ways in which a job can end. All of this needs log format 4.
+//! Tests queues, the seven job states, and how jobs end. These features need log format 4.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ impl GroupFixture {
         self.change_topic("t", TopicAction::Purge { before, key });
     }
 
-    /// Appends entries while something is due, like the leader.
+    /// Imitates the leader: appends entries until no work is due.
     fn apply_due_entries(&mut self) {
         for ticks in 0.. {
             if self
@@ -598,13 +598,14 @@ fn the_jitter_spreads_retries_and_a_third_timeout_waits_for_the_backoff() {
 #[derive(Default)]
 struct Model {
     ends: BTreeMap<u64, JobState>,
-    /// The state that a running job gets unless it is acknowledged.
+    /// The final state of each running job that was cancelled or deleted. The state applies unless the worker
+    /// acknowledges the job.
     fates: BTreeMap<u64, JobState>,
 }
 
 impl Model {
-    /// Runs `change`, and records `fate` as the final state of each record that it deletes. If `fate` is `None`,
-    /// `change` may delete only records of ended jobs.
+    /// Runs `change`. Expects the job of each record that `change` deletes to end in the state `fate`. If `fate` is
+    /// `None`, `change` must delete only records of jobs that have already ended.
     fn track_deletions(
         &mut self,
         case: &mut GroupFixture,
@@ -684,8 +685,8 @@ impl Model {
             }
             _ => {}
         });
-        // Let a second pass. If updating the consumers after the deletion was too much work for one entry, the update
-        // happens within that time.
+        // One entry might not have been enough to update the consumers after the deletion. The remaining work runs
+        // within a second, so advance the clock by that much.
         if case.state.next_work_ms().is_some() && fate.is_some() {
             self.track_deletions(case, None, |case, _| case.advance_time(1_000));
         }

@@ -36,7 +36,7 @@ impl GroupFixture {
         offsets.into_iter().map(|offset| self.key_at(offset)).collect()
     }
 
-    /// Returns each lane with its waiting and running jobs, and why they wait.
+    /// Returns `(lane, waiting jobs, running jobs, reason for waiting)` for each lane.
     fn lanes(&self) -> Vec<(String, u64, u64, Option<LaneWait>)> {
         let list = self
             .state
@@ -75,8 +75,8 @@ impl GroupFixture {
         self.apply_quickly(vec![record("t", extras); count]);
     }
 
-    /// Lets members process the given number of jobs. Returns, for each key, the number of its jobs that ran and their
-    /// total run time.
+    /// Simulates `workers` members until they have acknowledged `jobs` jobs. `time_ms` computes a job's run time from
+    /// its key and a random number. Returns `(jobs done, total run time)` for each key.
     fn run_jobs(
         &mut self,
         workers: u64,

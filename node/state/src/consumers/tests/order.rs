@@ -65,8 +65,8 @@ fn an_acknowledgement_by_offset_is_refused_for_a_record_that_waits_for_its_key()
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// If `changes_order` is set, the test turns `order: key` off and on in between. It then checks only that no record
-    /// is lost, and not the order.
+    /// If `changes_order` is set, the test turns `order: key` off and on while jobs run. In that case it checks only
+    /// that no record is lost, and does not check the order.
     #[test]
     fn every_record_is_done_once_and_in_the_order_of_its_key(
         changes_order: bool,

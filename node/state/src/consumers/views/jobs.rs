@@ -28,7 +28,7 @@ struct FoundJobs {
     state: Option<JobState>,
     limit: usize,
     jobs: BTreeMap<u64, ListedJob>,
-    /// The list is complete only below this offset.
+    /// The search has covered only the offsets below `end`. Jobs from `end` on can be missing from the list.
     end: u64,
 }
 
@@ -62,9 +62,9 @@ fn listed_job(offset: u64, state: JobState) -> ListedJob {
 
 impl Consumer {
     /// Appends jobs to `list`, sorted by offset. `wanted` is `(state to select, range of offsets, maximum number of
-    /// jobs)`. Returns the offset at which to continue.
+    /// jobs)`. Returns the offset where the next call should continue.
     ///
-    /// The listed jobs lack their ids and keys, and their times are by the replicated clock.
+    /// This function does not fill in the jobs' ids and keys. The jobs' times are times of the replicated clock.
     pub fn list_jobs(
         &self,
         key: &Key,
@@ -142,9 +142,9 @@ impl Consumer {
             .max(pending.map(|(offset, _)| *offset))
     }
 
-    /// Searches backwards from `end` for a job that may be in `state`, and returns its offset. The search misses no
-    /// such job, but can return false positives, so the caller must check the job. `state` must be an open state or
-    /// `Dead`.
+    /// Searches backwards from `end` for a job that could be in `state`, and returns its offset. The search never skips
+    /// a job in `state`, but it can return a job in another state, so the caller must check the result. `state` must be
+    /// an open state or `Dead`.
     pub(crate) fn candidate_below(
         &self,
         key: &Key,
@@ -156,7 +156,8 @@ impl Consumer {
         const MAX_SKIPPED_JOBS: usize = 64;
         let may_be = |job: &PendingJob| match job.state() {
             _ if job.is_asleep() => state == JobStatus::Sleeping,
-            // A running job may have timed out, and then counts as retrying.
+            // A job that is marked as running could be past its deadline. It then counts as retrying, so it is a
+            // candidate for both states.
             JobState::Running => matches!(state, JobStatus::Running | JobStatus::Retrying),
             other => state == other.into(),
         };
@@ -184,8 +185,8 @@ impl Consumer {
             || fits(self.backlog.cancelled(self.source(key, topics)).count())
     }
 
-    /// Returns whether the backlog's list of cancelled jobs is more than half full. The records of further cancelled
-    /// jobs should then be deleted at once.
+    /// Returns whether the backlog's list of cancelled jobs is more than half full. If so, the caller should delete the
+    /// record of each job that it cancels right away, to keep the list from filling up.
     pub(crate) fn has_many_cancelled(&self) -> bool {
         self.backlog.all_cancelled_offsets().len() > MAX_CANCELLED_AHEAD / 2
     }

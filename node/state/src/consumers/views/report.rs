@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// A report lists at most this many ranges of pending records, and this many ranges of redriven or dropped dead
-/// letters.
+/// A report lists at most this many ranges of pending records. The same limit applies separately to the ranges of
+/// redriven or dropped dead letters.
 const MAX_RANGES: usize = 1_024;
 const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
@@ -52,19 +52,20 @@ impl Consumer {
         self.holders.iter().map(|(_, holder)| holder)
     }
 
-    /// Returns the number of workers, which is the number of members. A group without members counts as having one
-    /// worker if it had a pull within twice its acknowledgement timeout.
+    /// Returns the number of workers, normally the number of members. A group without members returns 1 if a worker has
+    /// pulled within the last two acknowledgement timeouts.
     pub fn worker_count(&self, now_ms: u64) -> u64 {
         (self.holders.member_count() as u64).max(self.puller_present_until_ms(now_ms).is_some().into())
     }
 
-    /// Returns whether a worker other than the member `token` wants jobs.
+    /// Returns whether the group has a worker besides the member `token`: another responsive member, or a worker that
+    /// has pulled recently.
     pub fn has_other_worker(&self, token: u64, now_ms: u64) -> bool {
         let is_other = |member: &Holder| member.token != token && member.is_responsive();
         self.puller_present_until_ms(now_ms).is_some() || self.members().any(is_other)
     }
 
-    /// Returns the deliveries that `holder` holds and whose numbers are above `after`, oldest first.
+    /// Returns the deliveries in `holder` with a delivery number above `after`, oldest first.
     pub fn held_deliveries<'a>(
         &'a self,
         holder: &'a Holder,
@@ -80,7 +81,7 @@ impl Consumer {
             })
     }
 
-    /// Returns the delivery number of the record at `offset`, or `None` unless the holder with `token` has that record.
+    /// Returns the delivery number of the record at `offset` if the member or pull `token` holds that record.
     pub fn delivery_held_by(&self, token: u64, offset: u64) -> Option<u64> {
         let pending = self.pending().get(&offset)?;
         (pending.place == PendingPlace::Held && self.holders.number_of(token) == Some(pending.holder))
@@ -118,9 +119,9 @@ impl Consumer {
         !self.pending().schedule_for(WaitReason::Alone).is_empty()
     }
 
-    /// Returns whether a waiting pull must commit a request, so that the group learns that the pull exists. That is
-    /// needed if members hold jobs and the group has seen no recent pull. If one of these members hangs, the group must
-    /// know that a pull can take over the member's jobs.
+    /// Returns whether a waiting pull must commit a request just to announce itself to the group. True if members hold
+    /// jobs and the group has seen no recent pull. If one of those members hangs, the group can then redeliver the
+    /// member's jobs to the pulling worker.
     pub fn must_announce_pull(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.attempt_deadline_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -176,7 +177,7 @@ impl Consumer {
     }
 
     /// Builds the consumer's status line, without the list of members. Counts only the records before the consumer's
-    /// position, whereas the method `line` also counts the later records.
+    /// position. `status_line` also counts the later records.
     pub fn status_line_to_cursor(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.count_skipped_records(source);
@@ -252,8 +253,8 @@ impl Consumer {
         config
     }
 
-    /// Builds the consumer's report at the time `now_ms`. The caller fills in the summary. All times are by the
-    /// replicated clock.
+    /// Builds the consumer's report at the time `now_ms`. The caller fills in the summary. All times in the report are
+    /// times of the replicated clock.
     pub fn report(&self, key: &Key, topics: &Topics, now_ms: u64) -> GroupReport {
         let has_dead_topic = self.definition.rules.has_dead_letters;
         let dead_topic = if has_dead_topic {

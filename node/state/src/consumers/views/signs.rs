@@ -21,7 +21,7 @@ const SAMPLED_OLDEST_RECORDS: usize = 256;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProgressFigures {
     pub attempts: AttemptTotals,
-    /// `(offset, cluster time of the start)` of the job that most recently began its first attempt.
+    /// The most recent first attempt of any job, as `(offset, cluster time of the start)`.
     pub newest_start: Option<(u64, u64)>,
     /// `(delivery number, offset)` of the oldest delivery that is still at a worker.
     pub oldest_delivery: Option<(u64, u64)>,
@@ -73,9 +73,9 @@ impl Consumer {
         })
     }
 
-    /// Returns a sample of the pending jobs that are not sleeping, possibly with duplicates. Normally the sample
-    /// consists of the oldest jobs. If the queue has sleeping jobs, the oldest may all be asleep, so some running,
-    /// retrying and parked jobs are added.
+    /// Returns a sample of the pending jobs that are not sleeping. The sample can contain duplicates. Normally it
+    /// consists of the oldest jobs. In a queue with sleeping jobs, the oldest jobs could all be asleep, so some
+    /// running, retrying and parked jobs are added.
     fn sample_awake_jobs(&self) -> impl Iterator<Item = (u64, &PendingJob)> {
         let (pending, more) = (
             self.pending(),
@@ -107,8 +107,9 @@ impl Consumer {
             .filter(|(_, of)| !of.is_asleep())
     }
 
-    /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Also returns
-    /// the offset of the oldest open job that is neither asleep nor blocked in this way.
+    /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Returns
+    /// `(estimate, offset)`, where `offset` is the oldest open job that is neither asleep nor blocked by a sleeping
+    /// job.
     pub fn estimate_blocked_by_sleepers(
         &self,
         key: &Key,

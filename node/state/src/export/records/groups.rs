@@ -70,8 +70,8 @@ impl<C: RestoreIo> Writer<'_, C> {
                 // The child's queue is not restored. Mark an open child as lost, or its parent would wait for ever.
                 (child.number, child.end) = (u64::MAX, child.end.or(Some(JobState::Lost)));
             }
-            // Write the child in a form that log format 5 can store, because the receiving cluster may still use that
-            // format.
+            // Clear `is_keyless`, because the receiving cluster might still use log format 5, which cannot store that
+            // flag.
             Child {
                 is_keyless: false,
                 ..child

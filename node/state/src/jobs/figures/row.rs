@@ -27,8 +27,8 @@ pub struct NameTotals {
 pub(crate) struct Row {
     /// The replicated clock at the last event.
     pub(super) active_ms: u64,
-    /// The time series, each sorted by time. To shorten the encoding, a bucket's `at_ms` here holds the bucket's
-    /// number: its start time divided by its length.
+    /// The three time series, each sorted by time. Despite its name, `at_ms` in these buckets holds the bucket's
+    /// number: its start time divided by its length. This shortens the encoding.
     series: [Vec<Bucket>; 3],
     pub totals: NameTotals,
 }
@@ -76,9 +76,8 @@ impl Row {
         }
     }
 
-    /// Returns the row's three time series up to `date_ms`. Each series also includes the next bucket after the one
-    /// that contains `date_ms`. The reader's clock can be a little behind, so the newest events may already be in that
-    /// bucket.
+    /// Returns the row's three time series, up to `date_ms` plus one more bucket. The caller's clock can be slightly
+    /// behind, so the newest events could already be in that extra bucket.
     pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {
         std::array::from_fn(|at| {
             let (length_ms, most) = FIGURE_SERIES[at];
@@ -107,9 +106,9 @@ impl Row {
     }
 }
 
-/// Finds or adds the bucket `number`. If the series already has `most` buckets, drops one to make room: the bucket
-/// farthest from `number`. Buckets are not dropped for their age here, because a clock jump would then erase the whole
-/// history.
+/// Returns the bucket `number`, and adds it if it is missing. If the series already has `most` buckets, first drops the
+/// bucket farthest from `number`. No bucket is dropped just for being old, because a clock jump would then erase the
+/// whole history.
 fn bucket_at(buckets: &mut Vec<Bucket>, number: i64, most: u64) -> &mut Bucket {
     if let Some(at) = buckets.iter().rposition(|bucket| bucket.at_ms == number) {
         return &mut buckets[at];

@@ -1,9 +1,10 @@
 //! Detects deploys from the versions that a queue's workers report. Two versions run side by side in a rolling deploy,
 //! so a job with a different version does not always mean a new deploy.
 //!
-//! A version is *live* from its first job until its workers have gone. The queue's version is the live version that
-//! appeared last. A *mark* records each change of the queue's version. Old workers that keep running or reconnect
-//! therefore add no mark. Rolling back a canary does add one, because the queue returns to the older version.
+//! A version is *live* from its first job until its workers have left. The queue's version is the live version that
+//! appeared last. Each change of the queue's version is recorded as a *mark*. Old workers that keep running or
+//! reconnect do not change the queue's version, so they add no mark. Rolling back a canary adds a mark, because the
+//! queue returns to the older version.
 
 use wiber_protocol::{
     codec::Compact,
@@ -33,8 +34,8 @@ pub(crate) struct VersionSighting<'a> {
 pub(crate) struct Versions {
     /// The live versions, in the order in which they appeared.
     live: Vec<LiveVersion>,
-    /// `(date, version)` for each change of the queue's version, oldest first. Once the list is full, the first entry
-    /// serves only to tell which version the second entry replaced.
+    /// `(date, version)` for each change of the queue's version, oldest first. Once the list is full, its first entry
+    /// no longer counts as a change. It only supplies the previous version for the second entry.
     marks: Vec<(u64, String)>,
 }
 
@@ -56,8 +57,8 @@ pub(crate) fn short_version(version: &str) -> &str {
 }
 
 impl Versions {
-    /// Updates the versions when an attempt starts. `is_present` tells whether any holder still runs a given version.
-    /// `is_present` is called only for a version whose grace period has expired.
+    /// Updates the live versions when an attempt starts. If a version's grace period has expired, calls `is_present` to
+    /// ask whether any member or pull still runs that version.
     pub(super) fn record_sighting(
         &mut self,
         seen: VersionSighting<'_>,

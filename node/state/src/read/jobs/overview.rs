@@ -15,8 +15,8 @@ pub struct QueueTotals {
     pub queue: Arc<str>,
     /// The version of the last deploy.
     pub version: Option<String>,
-    /// `(job name, totals)`. The name is empty for unnamed jobs. The item named `None` sums up all names that exceed
-    /// the limits on the number of names.
+    /// `(job name, totals)`. The name is empty for unnamed jobs. Only a limited number of names is tracked, and the
+    /// item named `None` sums up all further names.
     pub names: Vec<(Option<String>, NameTotals)>,
 }
 

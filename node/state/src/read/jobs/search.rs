@@ -1,8 +1,8 @@
 //! Searches the jobs of a queue in steps, newest first.
 //!
-//! A search merges two lists by time: the jobs that have offsets, and the delayed jobs, which have no offsets yet.
-//! Between two steps, a delayed job can become due and move to the top of the first list. So each step first looks for
-//! such jobs among the new offsets.
+//! A search merges two lists by time: the jobs with offsets, and the delayed jobs, which have no offsets yet. Between
+//! two steps, a delayed job can become due and receive the newest offset. The search has already passed that offset,
+//! and would miss the job. So each step first checks the new offsets for formerly delayed jobs.
 
 mod candidates;
 
@@ -22,13 +22,13 @@ use crate::{
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
 const MAX_VISITS_PER_STEP: usize = 1_024;
-/// A search, which goes backwards in time, stops only at jobs that are this much older than the filter's `since_ms`.
-/// Cluster time can jump backwards, so the jobs' times are not strictly in order.
+/// A search goes backwards in time. It does not stop at the filter's `since_ms`, but only at a job that is this much
+/// older. Cluster time can jump backwards, so the jobs' times are not strictly in order.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
-/// The position at which a search continues: `[offset, delayed, new]`. The search has not yet visited the jobs below
-/// `offset`, nor the delayed jobs whose numbers are below `delayed`. The offsets from `new` on must be checked for
-/// delayed jobs that became due.
+/// Where a search continues, as `[offset, delayed, new]`. The jobs below `offset` are still to be visited. So are the
+/// delayed jobs with slot numbers below `delayed`. The offsets from `new` on must be checked for delayed jobs that have
+/// become due during the search.
 pub type SearchPosition = [u64; 3];
 /// The result of one search step: `(jobs, next)`. Each job is paired with the position that resumes the search after
 /// that job. `next` is the start of the next step, or `None` if the search is complete.
@@ -50,8 +50,8 @@ impl State {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
-        // Use the topic's record count if it exceeds the card count. Jobs that were enqueued before the queue began to
-        // keep cards may have none.
+        // Use the topic's record count if it exceeds the card count. A job can lack a card if it was enqueued before
+        // the queue began to keep cards.
         let records = self.topics.get(queue).map_or(0, Topic::records);
         (
             [end, self.jobs.register(number).next_delayed, end],
@@ -59,8 +59,8 @@ impl State {
         )
     }
 
-    /// Does one step of a search, newest first, and returns up to `most` jobs that may match. The caller must still
-    /// check the conditions that need the job's message.
+    /// Runs one step of a search, newest first, and returns up to `most` candidate jobs. The caller must still check
+    /// the filter conditions that depend on the job's message.
     pub fn search_jobs(
         &self,
         queue: &str,
@@ -84,8 +84,8 @@ impl State {
         self.visit_jobs(number, filter, range, matching)
     }
 
-    /// Calls `matching` for each job of one search step. Only the state, time and unique name in `filter` are used to
-    /// skip jobs.
+    /// Runs one search step, and calls `matching` for each job found. Skips jobs only by the state, time and unique
+    /// name in `filter`; the other conditions are not checked here.
     fn visit_jobs<T>(
         &self,
         number: u64,
@@ -233,11 +233,12 @@ impl State {
         (found, Some(position))
     }
 
-    /// Returns false if the job's name, key or lane is known to differ from the filter. Does not read the job's message.
+    /// Compares the job's name, key and lane with `filter`, without reading the job's message. Returns false only for a
+    /// definite mismatch. A value that only the message contains counts as a match.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
-            // Compare the job's name only if the card is complete. A card that was added later, for an already stored
-            // message, may lack the name, because the message's headers were not read.
+            // Compare the job's name only if the card is complete. A card that was created for an already stored
+            // message can lack the name, because the message's headers were not read.
             let complete =
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))

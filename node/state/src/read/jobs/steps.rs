@@ -18,13 +18,13 @@ use crate::{
     jobs::{Card, ParentLink, ParentPhase, Slot, StepStage, StoredStep},
 };
 
-/// The three limits of a page of children: the bytes of results and errors, the number of children scanned, and the
-/// number of children looked up. The page ends as soon as any limit is reached.
+/// Three limits on one page of children: the bytes of results and errors, the number of children scanned, and the
+/// number of children looked up. The page ends as soon as one limit is reached.
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 const MAX_SCANNED_CHILDREN: usize = 65_536;
 const MAX_LOOKED_UP_CHILDREN: usize = 2_048;
-/// Limits the search for the reason why a parent is blocked. The search examines this many open children at the start
-/// of a join. After those, it examines one child from each queue that it has not seen yet.
+/// Limits the search for the cause of a blocked parent. The search examines the first `FIRST_EXAMINED_CHILDREN` open
+/// children of a join. After that, it examines only one child from each queue that it has not seen yet.
 const FIRST_EXAMINED_CHILDREN: usize = 16;
 const MAX_EXAMINED_JOBS: usize = 64;
 
@@ -58,15 +58,15 @@ impl State {
             .map_or(0, |join| join.counts.total)
     }
 
-    /// Returns whether the job's progress was stored less than `PROGRESS_PERIOD_MS` ago, so that a new report should
-    /// not be committed yet.
+    /// Returns whether the job's progress was stored less than `PROGRESS_PERIOD_MS` ago. If so, the caller should not
+    /// commit a new progress report yet.
     pub fn has_fresh_progress(&self, queue: &str, serial: u64, now_ms: u64) -> bool {
         let progress = self.card_at(queue, serial).and_then(|card| card.progress);
         progress.is_some_and(|progress| now_ms < progress.clock_ms + PROGRESS_PERIOD_MS)
     }
 
-    /// Returns the steps of a job without their values. A step that has a value comes with `(offset, size)` of the note
-    /// that stores it.
+    /// Returns `(step, note)` for each step of a job. The steps do not contain their values. If a step has a value,
+    /// `note` is the `(offset, size)` of the note that stores the value.
     pub fn steps(&self, queue: &str, serial: u64) -> Vec<(JobStep, Option<(u64, u64)>)> {
         let card = self.card_at(queue, serial).unwrap_or_default();
         card.steps
@@ -117,8 +117,8 @@ impl State {
         record.sleeps_in = sleeping.map(|step| self.describe_step(card, step));
     }
 
-    /// Fills in the fields that only a job's full details have: its steps, its parent, and the reason why it is
-    /// blocked. `may_read` says whether the user may see the jobs of a given queue.
+    /// Fills in the fields that appear only in a job's full details: its steps, its parent, and the reason why it is
+    /// blocked. `may_read` returns whether the user is allowed to see the jobs of a given queue.
     pub fn add_steps(
         &self,
         queue: &str,
@@ -142,8 +142,8 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // Even a job without steps can be blocked, because a sleeping job may have locked its key. So also look for the
-        // reason whenever the queue has sleeping jobs.
+        // A sleeping job keeps its key locked, which can block even a job without steps. So look for a blocking reason
+        // whenever the queue has sleeping jobs.
         let has_sleepers = self
             .consumers
             .get(&self.queue_group_key(number))
@@ -237,7 +237,8 @@ impl State {
                 let card = self.jobs.card_of_child(id, (position, child))?;
                 self.find_blocking_reason((child.number, child.offset), &card, now_ms, visits)
             });
-        // Prefer a child that cannot start to one that is merely slow, because the former needs an operator.
+        // Report a child that cannot start rather than a child that is merely slow. Only the child that cannot start
+        // needs an operator.
         found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
     }
 

@@ -1,4 +1,5 @@
-//! Tells a reader of a pattern which records are still stored, how many are left, and which chunks contain them.
+//! Queries for a reader that subscribes to a pattern: which records are still stored, how many are left, and which
+//! chunks contain them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,8 +12,8 @@ use crate::{ChunkPlace, State, Topic};
 const MAX_SEARCHED_TOPICS: usize = 128;
 
 impl State {
-    /// Returns a predicate for the records of the entry `log_index`. Given a topic and an offset, it says whether that
-    /// record is still stored.
+    /// Returns a closure that checks whether a record of the entry `log_index` is still stored. The closure's arguments
+    /// are the record's topic and offset.
     pub fn stored_record_predicate<'a>(&'a self, log_index: u64) -> impl FnMut(&'a Arc<str>, u64) -> bool {
         // Cache the last lookup, because consecutive records often have the same topic.
         let mut last: Option<(&Arc<str>, Option<&Topic>)> = None;
@@ -23,11 +24,12 @@ impl State {
         }
     }
 
-    /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
+    /// Removes from `entries` each entry whose matching records are certainly all deleted, so that the caller does not
+    /// read it from the log.
     pub fn drop_deleted_entries(&self, entries: &mut Vec<MatchedEntry>) {
-        // Visit the entries newest first, to learn where each entry's records end: a topic's records in one entry end
-        // where its records in the next newer entry begin. For each topic, `ends` holds that offset, the lowest one
-        // seen so far.
+        // An entry lists only the first offset of each topic. That topic's records end before its first offset in the
+        // next newer entry. So visit the entries newest first, and keep each topic's most recently seen first offset in
+        // `ends`.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
             let topic = self
@@ -68,7 +70,8 @@ impl State {
         (!is_cleaned || topics.len() <= MAX_SEARCHED_TOPICS).then(|| topics.iter().map(count).sum())
     }
 
-    /// Returns the first chunk that may contain matching records from the address `from` on.
+    /// Returns the first chunk that could contain matching records from the address `from` on. The chunk can turn out
+    /// to have none.
     pub(super) fn next_matching_chunk(&self, pattern: &Pattern, from: u64) -> Option<ChunkPlace> {
         let next = self.upkeep.chunks.chunks_from(from).next()?;
         match self.topics_written_since(pattern, from) {
@@ -84,8 +87,8 @@ impl State {
         self.topics.candidates(pattern).nth(MAX_CANDIDATES).is_some()
     }
 
-    /// Returns the matching topics that may have records from the address `from` on, or `None` if there are too many
-    /// candidates.
+    /// Returns the non-empty topics that match `pattern` and were written at the address `from` or later. Returns
+    /// `None` if there are too many candidates.
     fn topics_written_since<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Option<Vec<&'a Topic>> {
         let topics = self.topics.candidates(pattern).filter(|(name, topic)| {
             topic.last_log_index >= from && topic.records() > 0 && pattern.matches(name)

@@ -24,7 +24,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// Selects an encoding of a consumer's key that omits the kind, which is always NATS here.
+/// A marker type for `wire!`. It encodes a consumer's key without the kind, because an advisory's consumer is always a
+/// NATS consumer.
 struct NatsKeyEncoding;
 
 wire! { Compact:

@@ -26,7 +26,8 @@ impl StreamFixture {
         case
     }
 
-    /// Advances time by `ms`, with restarts of the state in between, and returns the stored offsets.
+    /// Advances time by `ms`, and returns the offsets that are still stored. Applies 30 empty entries first, and
+    /// restores the state from a snapshot before each entry.
     fn offsets_after(&mut self, ms: u64) -> Vec<u64> {
         self.clock_ms += ms;
         for _ in 0..30 {

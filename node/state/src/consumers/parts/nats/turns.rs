@@ -11,7 +11,7 @@ const MAX_NODES: usize = 16;
 /// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
 const MAX_MISSED_TURNS: u64 = 2;
 
-/// The nodes that have asked for messages, in the order of their turns, each with its number of missed turns.
+/// The nodes that have asked for messages, as `(node, missed turns)`. The first node has the next turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeRotation(pub(crate) Vec<(Arc<str>, u64)>);
 
@@ -30,7 +30,8 @@ impl NodeRotation {
         self.position(node).is_some()
     }
 
-    /// Notes that `node` has asked for messages.
+    /// Records that `node` has asked for messages. A new node joins at the front of the order. If the node received
+    /// messages (`is_served`), it moves to the back, and each node that was ahead of it misses a turn.
     pub(crate) fn record_request(&mut self, node: &Arc<str>, is_served: bool) {
         let at = self.position(node).unwrap_or_else(|| {
             self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_NODES));

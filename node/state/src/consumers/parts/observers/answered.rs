@@ -1,8 +1,10 @@
-//! Remembers which deliveries of a group were answered, and how. A worker that loses the reply to its answer and retries is
-//! told that its receipt has expired. This module lets the worker find out whether its first answer took effect.
+//! Remembers a worker's answer (such as an ack or a nack) to each recent delivery of a group.
 //!
-//! The remembered answers affect no decision of `apply`, so they work in every log format. They are not saved, so a
-//! node knows only the answers that it has applied since it started.
+//! If the node's reply gets lost, the worker sends its answer again, and the node reports that the receipt has expired.
+//! With this module, the worker can find out whether its first answer took effect.
+//!
+//! No decision of `apply` depends on the remembered answers, so they work in every log format. They are not saved, so a
+//! node has only the answers that it has applied since it started.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +12,21 @@ use wiber_protocol::{work::LastAnswer, work_op::Verdict};
 
 use crate::mutant::{self, Mutant};
 
-/// Bounds on the ranges of deliveries that one group remembers. Its limit is `ALL_RANGES / number of consumers`,
-/// clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one for each pending record. A group that exceeds its limit forgets
-/// its oldest deliveries.
+/// A group stores consecutive deliveries with the same answer as one range. These constants limit the number of ranges.
+/// A group's limit is `CLUSTER_RANGE_BUDGET / number of consumers`, clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one
+/// for each pending record. A group that exceeds its limit forgets its oldest deliveries.
 const FEWEST_RANGES: usize = 4;
 const MOST_RANGES: usize = 4_096;
 const CLUSTER_RANGE_BUDGET: usize = 131_072;
 
-/// The answers to the deliveries of one group, by the numbers of the deliveries.
+/// Maps the delivery numbers of one group to the workers' answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentAnswers {
     /// Runs of deliveries with the same answer: maps the first delivery number to `(last delivery number, answer)`. A
     /// group without failures has few runs.
     ranges: BTreeMap<u64, (u64, LastAnswer)>,
-    /// Answers to the deliveries up to this number may be missing.
+    /// The answers are complete only above this delivery number. At or below it, a delivery without an entry in
+    /// `ranges` might still have been answered.
     incomplete_to: u64,
 }
 

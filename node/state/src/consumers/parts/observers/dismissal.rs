@@ -8,11 +8,11 @@ use wiber_protocol::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DismissedWarnings {
     harms: Vec<Harm>,
-    /// The cluster time at which the dismissal expires. The warnings about lost, dead and parked jobs ignore this time:
-    /// they return when the number of those jobs rises.
+    /// The cluster time when the dismissed warnings reappear. This time does not apply to the warnings about lost, dead
+    /// and parked jobs. Those reappear when the number of lost or dead jobs rises.
     until_ms: u64,
-    /// The number of lost jobs that were dismissed. `exhausted` is the number of dead letters at the time of the
-    /// dismissal.
+    /// The consumer's count of lost jobs at the time of the dismissal. `exhausted` is its count of dead letters at that
+    /// time. When a count rises above the value stored here, its warning reappears.
     lost: u64,
     exhausted: u64,
 }

@@ -1,7 +1,8 @@
 //! The recent history of a consumer's messages, from log format 3 on. A *step* is one event, such as a delivery or a
 //! timeout. The history is only for display: no decision depends on it.
 //!
-//! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
+//! The history has a limited size. The steps of failed messages have a list of their own, so that the steps of
+//! successful messages cannot evict them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,8 +21,8 @@ use crate::{
     consumers::{context::Context, job::PendingJob, key::Key},
 };
 
-/// Each consumer may store an equal share of [`CLUSTER_STEP_BUDGET`], clamped to `FEWEST_STEPS..=MOST_STEPS`. The limit applies
-/// separately to its two lists of steps, `plain` and `failed`.
+/// Limits the length of a consumer's two lists of steps, `plain` and `failed`. Each list holds at most
+/// [`CLUSTER_STEP_BUDGET`] divided by the number of consumers, clamped to `FEWEST_STEPS..=MOST_STEPS`.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
 const CLUSTER_STEP_BUDGET: usize = 32_768;
@@ -101,7 +102,7 @@ impl History {
         }
     }
 
-    /// Removes the errors of the steps that [`Self::outdated_errors`] has returned.
+    /// Erases the error text of each step in `steps`. Pass the result of [`Self::outdated_errors`].
     pub(crate) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
         for step in self.failed.iter_mut().filter(|step| step.has_error_in(steps)) {
             self.error_bytes -= step.error_bytes();
@@ -136,8 +137,8 @@ impl History {
             .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
     }
 
-    /// Returns the steps whose log index is at least `first_index`. Earlier steps may belong to a deleted topic of the
-    /// same name.
+    /// Returns the steps whose log index is at least `first_index`. Callers use the bound to skip the steps of a
+    /// deleted topic that had the same name.
     fn events_since(&self, first_index: u64) -> impl Iterator<Item = &HistoryEvent> {
         self.failed
             .iter()

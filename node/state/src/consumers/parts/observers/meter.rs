@@ -12,8 +12,8 @@ use crate::{
     paged::PagedMap,
 };
 
-/// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
-/// are equally likely to be sampled.
+/// Only a sample of attempts is timed: at most this many at once. A free slot goes to the next attempt that starts, so
+/// long and short attempts are equally likely to be sampled.
 const TIMING_SLOTS: usize = 4;
 /// Maximum number of recent attempts that a consumer with lanes remembers. With many consumers the limit is lower,
 /// because they share [`CLUSTER_RUN_BUDGET`] equally.
@@ -84,8 +84,8 @@ impl Meter {
         (sums.failed, sums.first_failed) = (sums.failed + 1, sums.first_failed + u64::from(attempt == 1));
     }
 
-    /// Counts an event of the job at `offset` that happened at the cluster time `date_ms`. `lane` is `None` without
-    /// lanes.
+    /// Updates the attempt counts and timings for `step`, an event of the job at `offset`. `date_ms` is the cluster
+    /// time of the event. `lane` is the job's lane, or `None` if the consumer has no lanes.
     pub(crate) fn record_event(
         &mut self,
         step: Step,
@@ -117,8 +117,8 @@ impl Meter {
                 return;
             }
             Step::Nacked | Step::Rejected | Step::TimedOut => true,
-            // `MemberLeft` does not count as a failure here, because the cluster itself may have removed the member.
-            // `count_crash` counts the real crashes.
+            // `MemberLeft` does not count as a failure here, because it also occurs when the cluster itself removes a
+            // member. `count_crash` counts the real crashes.
             Step::MemberLeft | Step::Acknowledged | Step::Deferred | Step::Unsent => false,
             _ => return,
         };
@@ -163,8 +163,8 @@ impl Meter {
         }
     }
 
-    /// Returns `(sums, newest start)`, or `None` before the first delivery. The newest start is `(offset, cluster
-    /// time)` of the job that most recently began its first attempt.
+    /// Returns `(totals, newest start)`, or `None` before the first delivery. `newest start` describes the most recent
+    /// first attempt of any job, as `(offset, cluster time)`.
     pub(crate) fn read(&self) -> Option<(AttemptTotals, Option<(u64, u64)>)> {
         self.0.as_deref().map(|of| (of.attempts, of.newest_start))
     }

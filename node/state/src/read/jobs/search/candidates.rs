@@ -1,5 +1,6 @@
-//! The first pass of a text search. Most jobs do not contain the search text, and building their details would take
-//! most of the time. So this pass only reports where each job's data, result and errors are stored.
+//! The first pass of a text search. Most jobs do not contain the search text, and building the details of all jobs
+//! would dominate the search time. So this pass builds no details. It only reports where each job's data, result and
+//! errors are stored.
 
 use wiber_protocol::{job::JobFilter, job_op::NOTES_TOPIC, jobs::RESULTS_PREFIX};
 
@@ -13,7 +14,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct SearchCandidate {
     pub serial: u64,
-    /// The time at which the job was enqueued. For a job that was delayed, the time at which the delay ended.
+    /// The job's enqueue time. For a job that was delayed, the end of its delay.
     pub at_ms: Option<i64>,
     /// Whether the job must be loaded and tested even if its `records` lack the search text.
     pub is_suspect: bool,
@@ -61,9 +62,9 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..SearchCandidate::default()
             };
-            // List the records in which to search for the text. Skip this for a delayed job, a job with a dead letter,
-            // and an open job with errors, because some of their texts are stored outside `SearchCandidate::topics`. Those jobs
-            // keep `is_suspect`, so the second pass loads them.
+            // List the records to search for the text. Three kinds of jobs get no list, because some of their texts are
+            // stored outside `SearchCandidate::topics`: delayed jobs, jobs with a dead letter, and open jobs with
+            // errors. They keep `is_suspect`, so the second pass loads them.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && candidate.is_suspect
                 && filter.find.is_some()
