@@ -1,4 +1,4 @@
-//! The page that follows one message from publish to delivery. The gateway works out the steps ([`story`]).
+//! The page that follows one message from publish to delivery. The gateway works out the steps.
 
 mod figure;
 pub mod ink;

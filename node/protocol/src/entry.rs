@@ -37,13 +37,13 @@ const FLAG_TRACED: u8 = 1;
 pub enum EntryKind {
     /// The first entry of a leader's term. It has no payload.
     Blank = 0,
-    /// A batch of records, see [`crate::any_record`].
+    /// A batch of records, see [`crate::record`].
     Records = 1,
     /// A cluster membership, see [`crate::membership`].
     Membership = 2,
     /// A retention decision in log format 1, see [`Cut`].
     Cut = 3,
-    /// A decision about limits, retention or log cleaning (compaction) in log format 2, see [`crate::any_upkeep`].
+    /// A decision about limits, retention or log cleaning (compaction) in log format 2, see [`crate::upkeep`].
     Upkeep = 4,
 }
 

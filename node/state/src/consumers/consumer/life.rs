@@ -513,7 +513,7 @@ impl Consumer {
         }
     }
 
-    /// Removes a job's error text. Unlike `pass`, this needs no `Context`.
+    /// Removes a job's error text. Unlike `apply_transition`, this needs no `Context`.
     pub(crate) fn erase_error(&mut self, offset: u64) {
         if let Some(mut job) = self.remove_pending(offset) {
             Transition::Reported(None).apply_to(&mut job);
