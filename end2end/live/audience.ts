@@ -15,7 +15,7 @@ const SOCKETS_PER_ADDRESS = 5_000;
  * Returns a 100-byte message that starts with `~<number>~`, so that a reader can find the number without parsing
  * the frame.
  */
-export function numbered(number: number): string {
+export function numberedMessage(number: number): string {
   return `~${number}~`.padEnd(100, 'x');
 }
 
@@ -56,7 +56,7 @@ export class Audience {
     const arrival = new Promise<number>((reached) => (this.#goal = { deliveries: this.deliveries + readers, reached }));
     const began = performance.now();
     this.#firstAt_ms = undefined;
-    await this.server.publish(topic, numbered(number));
+    await this.server.publish(topic, numberedMessage(number));
     const last = await arrival;
     this.firstTimes.push((this.#firstAt_ms ?? last) - began);
     return last - began;

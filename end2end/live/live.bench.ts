@@ -2,7 +2,7 @@
 // docs/performance.md describes the method.
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from '@playwright/test';
-import { Audience, numbered } from './audience.ts';
+import { Audience, numberedMessage } from './audience.ts';
 import { appPort, nats, records, socketIo } from './contenders.ts';
 import { eventually, range, test } from './rig.ts';
 import { maxOpenFiles, memoryKib, percentile, processorMs, processorPercent, report } from './usage.ts';
@@ -69,19 +69,19 @@ for (const contender of [records, appPort]) {
     const { term } = await rig.leader();
     await storeForAll('creates the topic');
     await audience.add(topics);
-    await storeForAll(numbered(0));
+    await storeForAll(numberedMessage(0));
     await allHave(1);
 
     audience.reconnects = true;
     const killed = performance.now();
     await rig.kill(rig.gateways[0].name);
     rig.revive(rig.gateways[0].name);
-    await storeForAll(numbered(1));
+    await storeForAll(numberedMessage(1));
     await allHave(2);
     const seconds = (performance.now() - killed) / 1_000;
     report(`${contender.name}: ${count} sockets are back and complete after a kill`, seconds, 's');
 
-    await storeForAll(numbered(2));
+    await storeForAll(numberedMessage(2));
     await allHave(3);
     expect((await rig.leader()).term, 'no election').toBe(term);
     expect(seconds).toBeLessThan(30);

@@ -110,7 +110,7 @@ pub struct Counts {
 
 /// A hatched band that stands for a gap in the axis. Its texts are empty if it is too narrow for them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Band {
+pub struct GapBand {
     pub left: i64,
     pub right: i64,
     pub size: String,
@@ -129,7 +129,7 @@ pub struct Figure {
     /// How many events are possible causes of the selected event, possible effects, or neither. `None` if no event in
     /// the trace is selected.
     pub counts: Option<Counts>,
-    pub bands: Vec<Band>,
+    pub bands: Vec<GapBand>,
     pub writes: String,
     pub hops: Option<ClientArrows>,
     pub arrows: Vec<DrawnArrow>,

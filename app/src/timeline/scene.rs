@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use wiber_api::words::as_float;
 
 use super::{
-    figure::{Band, Cone, DrawnArrow, Figure, HalfArrowEnd},
+    figure::{Cone, DrawnArrow, Figure, GapBand, HalfArrowEnd},
     lanes::LaneState,
     marks::{Mark, circle, rounded},
     trace::{EventId, Relation},
@@ -113,7 +113,7 @@ fn push_cone_items<'a>(figure: &Figure, cone: &'a Cone, items: &mut Vec<Item<'a>
     }
 }
 
-fn push_band_items<'a>(figure: &Figure, band: &'a Band, items: &mut Vec<Item<'a>>) {
+fn push_band_items<'a>(figure: &Figure, band: &'a GapBand, items: &mut Vec<Item<'a>>) {
     let (top, bottom) = (figure.clients_y - 12, figure.height - AXIS_PX - 24);
     let inset = ((band.right - band.left) / 3).min(10);
     // Vertical lines on whole pixels are the cheapest to paint.

@@ -49,7 +49,7 @@ enum Action {
     /// List the children of a job with their states and results
     #[command(after_help = exit_codes!("if the children were listed, even none", "if the job or its join is unknown"))]
     Children(children::ChildrenOptions),
-    /// Send the signal for which a job waits, now or later
+    /// Send a signal to a job. If the job does not wait for it yet, the signal is kept
     #[command(after_help = exit_codes!("if the job has the signal", "if the job is unknown or has refused it"))]
     Signal(signal::SignalOptions),
     /// Wait until jobs have ended, and print their results

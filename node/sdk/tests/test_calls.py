@@ -44,7 +44,7 @@ class Update(pydantic.BaseModel):
     token: UUID = pydantic.Field(default_factory=uuid4)
 
 
-class Move(Update):
+class AddressUpdate(Update):
     street: str = ""
 
 
@@ -114,7 +114,7 @@ EXACT: dict[Any, list[Any]] = {
     Order: [
         Order(),
         Order(ids=[ID, str(ID), ID.hex], names=(ID, str(ID)), at=LOCAL),
-        Order(updates={"a/b": [Update(name="A"), Move(street="B"), Move()]}),
+        Order(updates={"a/b": [Update(name="A"), AddressUpdate(street="B"), AddressUpdate()]}),
     ],
     Any: [None, {"a": [1, 1.0, "1"]}],
 }
@@ -125,7 +125,7 @@ DOUBTFUL: dict[Any, list[Any]] = {
     str: [type("Safe", (str,), {})("a")],
     timedelta: [timedelta(days=10**6, microseconds=1)],
     Address: [changed(Address("a"), further=1)],
-    Update: [Move()],
+    Update: [AddressUpdate()],
     Order: [Order(hidden=1), Order(anything=(1,)), Order(anything=Level.LOW), Order(anything=Update())],
     tuple[float]: [Pair(1.0)],
     Sequence[int]: [range(2), collections.deque([1])],

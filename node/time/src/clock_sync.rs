@@ -92,7 +92,7 @@ pub struct ClockSync {
     phase: Phase,
     view: WallClockView,
     reading: Reading,
-    /// The latest clock model, kept even after the node has left it. The node compares its next model with this one to
+    /// The latest clock model, kept even after the node stops using it. The node compares its next model with this one to
     /// detect a jump of cluster time.
     last_model: Option<ClockModel>,
     /// Why this node is not synchronised.

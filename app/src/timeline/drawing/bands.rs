@@ -7,7 +7,7 @@ use wiber_api::{
 
 use super::{
     super::{
-        figure::Band,
+        figure::GapBand,
         scale::{FOLD_PX, Fold, Gap, WIDE_FOLD_PX},
         tell::format_time_difference,
         window::{MAX_LINK_DISTANCE_US, between},
@@ -19,12 +19,12 @@ use super::{
 const QUIET_US: i64 = 500_000;
 
 impl Drawing<'_> {
-    pub(super) fn bands(&self) -> Vec<Band> {
+    pub(super) fn bands(&self) -> Vec<GapBand> {
         let bands = self.places.folds.iter().map(|fold| self.band(fold));
         bands.chain(self.trailing_idle_band()).collect()
     }
 
-    fn band(&self, fold: &Fold<'_>) -> Band {
+    fn band(&self, fold: &Fold<'_>) -> GapBand {
         let mut has_heartbeats = false;
         let (size, reason) = match fold.gap {
             Gap::Clocks { us } => (format_time_difference(us), "clocks differ".to_owned()),
@@ -48,7 +48,7 @@ impl Drawing<'_> {
                 String::new()
             }
         };
-        Band {
+        GapBand {
             left: fold.left,
             right: fold.right,
             size: if_wide(size, FOLD_PX),
@@ -76,7 +76,7 @@ impl Drawing<'_> {
 
     /// Returns the band that follows the last event when the cluster is idle. The band shows no duration, so that it
     /// need not be redrawn as time passes.
-    fn trailing_idle_band(&self) -> Option<Band> {
+    fn trailing_idle_band(&self) -> Option<GapBand> {
         let (left, last_us) = (self.places.columns.last()?.1, self.period_us.1);
         let is_quiet = self.known.last()?.corrected_us - last_us >= QUIET_US;
         let if_wide = |text: &str| if self.width - left >= FOLD_PX { text } else { "" }.to_owned();
@@ -91,7 +91,7 @@ impl Drawing<'_> {
             && later
                 .iter()
                 .all(|event| is_heartbeat_or_probe(event) || is_read_index_event(event)))
-        .then(|| Band {
+        .then(|| GapBand {
             left,
             right: self.width,
             size: if_wide(size),

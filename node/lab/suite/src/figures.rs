@@ -165,7 +165,7 @@ impl Results {
         self.figures.push(figure);
     }
 
-    pub(super) fn finish(&mut self) {
+    pub(super) fn record_load_after(&mut self) {
         self.load_after = machine::load_average();
     }
 

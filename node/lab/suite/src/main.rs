@@ -156,7 +156,7 @@ fn measure(options: &SuiteOptions, home: &Arc<BenchEnvironment>) -> anyhow::Resu
             break;
         }
     }
-    results.finish();
+    results.record_load_after();
     println!("\n{}", table::render(&results));
     std::fs::write(&options.json, results.json().to_string())
         .with_context(|| format!("cannot write {}", options.json.display()))?;

@@ -132,10 +132,8 @@ macro_rules! settings {
 
 pub(super) use settings;
 
-/// Returns the newest log format that any row of a table needs, or `newest` if that is higher.
-///
-/// Also checks the rows after the first `older` ones: each must have its position as its tag, and must have a `since`.
-/// Otherwise compilation fails.
+/// Returns the highest of `newest` and the `since` formats in `fields[older..]`. Compilation fails unless each of those
+/// rows has a tag equal to its index, and a `since` of at least `TAGGED_FORMAT`.
 pub(super) const fn newest_format(fields: &[Field], older: usize, mut newest: u32) -> u32 {
     let mut at = older;
     while at < fields.len() {

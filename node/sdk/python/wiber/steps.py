@@ -51,8 +51,9 @@ def listing(job: Job) -> Join | None:
 
 
 def note_stray(passage: Passage, message: Message) -> None:
-    """Records that `message` was added to the job's finish while a step or join was running. The user possibly
-    meant the message to be part of that step or join, so the library warns if the message is later lost.
+    """Records that `message` was added while a step or join ran, but outside its context. Such a message is stored
+    only when the job ends. If this run stops before that, later runs skip the stored step or join, and the
+    message is lost. The library then warns.
     """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():

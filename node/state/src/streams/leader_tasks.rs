@@ -157,8 +157,8 @@ impl Streams {
         }
     }
 
-    /// Removes the leader task that `record` names. Returns false if the task is already gone, or if the task is a
-    /// schedule whose message was deleted. Returns true otherwise, and also if `record` names no task.
+    /// Removes the leader task that `record` names, if any, and adds a repeating schedule's next run. Returns false
+    /// only if that task is already gone, or is a schedule whose message was deleted.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

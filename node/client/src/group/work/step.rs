@@ -237,7 +237,8 @@ impl Group {
         }
     }
 
-    /// Returns the name of the queue. Fails for any other group.
+    /// Returns the queue's name if this is a queue's consumer group. Fails otherwise, because only a queue's jobs have
+    /// steps.
     pub(crate) fn queue_with_steps(&self) -> Result<&str, WorkError> {
         (&*self.name == QUEUE_GROUP)
             .then_some(&*self.topic)

@@ -39,7 +39,7 @@ def entries() -> list[Entry]:
 
 
 class Entry:
-    """The checked options of one entry."""
+    """The validated options of one Wiber backend in Django's `TASKS` setting."""
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         self.alias, self.options = alias, params.get("OPTIONS", {})

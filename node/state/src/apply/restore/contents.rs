@@ -166,8 +166,9 @@ impl State {
         }
     }
 
-    /// Adds `children` to the restored join `id`. `number` identifies the parent's register. A child whose queue is not
-    /// restored has no card in this cluster.
+    /// Adds `children` to the restored join `id`, whose parent must be in the queue with the register `number`. A child
+    /// whose queue is not being restored is still added, but with the number `u64::MAX`, because this cluster has no
+    /// such job.
     pub(super) fn restore_children(
         &mut self,
         token: u64,

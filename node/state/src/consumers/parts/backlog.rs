@@ -5,8 +5,8 @@
 //! cursor has *passed* (skipped) without delivering them. The cursor passes a record for one of two reasons:
 //!
 //! - The record's key is locked. The lock stores the offset of the key's first undelivered record (`order.rs`).
-//! - The consumer has lanes, limits or priorities. Each lane stores the offset of its first undelivered record
-//!   (`sorting.rs`).
+//! - The consumer has lanes, limits or priorities. For each priority, a lane stores the offset from which to look for its
+//!   undelivered records (`sorting.rs`).
 //!
 //! `plan.rs` finds the next jobs of a consumer without lanes, and `picking.rs` those of a consumer with lanes.
 

@@ -59,8 +59,8 @@ impl Progress {
     }
 
     /// Advances the acknowledgement floor after the job at `offset` has ended. The floor must stay below two unfinished
-    /// jobs. `first` is the oldest pending job. `passed` is the offset of the oldest job that was skipped because it
-    /// had to wait for its key or lane.
+    /// jobs. `first` is the oldest pending job. `passed` is a lower bound for the offsets of the undelivered jobs that were
+    /// skipped, and now wait in a lane or have an unlocked key.
     pub(crate) fn advance_ack_floor(
         &mut self,
         offset: u64,
