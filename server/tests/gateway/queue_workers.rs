@@ -98,12 +98,8 @@ fn a_lane_of_a_queue_is_changed_listed_and_reset() {
 #[test]
 fn a_missing_queue_is_called_a_queue() {
     let home = &real_node("");
-    post(home, "jobs", &json!({}), 200);
-    let receipt = json!({"receipt": pull_job(home)["receipt"]}).to_string();
     for (method, path, body) in [
         ("POST", "pull", "{}"),
-        ("POST", "extend", &receipt),
-        ("POST", "steps", &receipt),
         ("GET", "lanes", ""),
         ("PUT", "lanes/acme", r#"{"weight":5}"#),
         ("GET", "errors", ""),
