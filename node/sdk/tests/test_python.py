@@ -275,8 +275,10 @@ def test_a_child_does_not_hold_the_job_of_its_killed_worker(
         os.kill(child, signal.SIGKILL)
 
 
-def test_the_trace_of_a_request_goes_on_in_its_job(wiber_cluster: Cluster) -> None:
-    trace.set_tracer_provider(TracerProvider())
+def test_the_trace_of_a_request_goes_on_in_its_job(wiber_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    # `set_tracer_provider` cannot be undone, so it would add spans to all later tests of this process.
+    provider = TracerProvider()
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
     queue, traces = wiber.Queue("q"), []
     for _ in range(2):
         with trace.get_tracer("test").start_as_current_span("request") as span:
