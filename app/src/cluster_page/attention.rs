@@ -25,11 +25,11 @@ use crate::{
 };
 
 const SHOWN_ITEMS: usize = 3;
-/// The page shows the age of the attention report only if the age is at least this many milliseconds.
+/// The page shows the age of its report on current problems only if that age is at least this many milliseconds.
 const MIN_SHOWN_AGE_MS: u64 = 10_000;
 
-/// Returns the link target for an attention item. For a queue, the API sends the path of the queue's group, and that
-/// path cannot change because the API is released. This function converts it to `/queues/<queue>`.
+/// Returns the link for a problem that the page lists. For a queue, the API sends the path of the queue's consumer
+/// group, and must keep doing so for compatibility. This function converts that path to `/queues/<queue>`.
 fn page_path(path: &str) -> String {
     let queue = path
         .strip_prefix("/topics/")

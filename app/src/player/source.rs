@@ -58,7 +58,7 @@ pub enum Source {
     Gateway,
     /// The file that the user has opened. It never leaves the browser.
     File,
-    /// The recorded failover of real processes that ships with the page.
+    /// The built-in recording of a failover between real processes.
     Failover,
     Intact(&'static ShippedLesson),
     Broken(&'static ShippedLesson),

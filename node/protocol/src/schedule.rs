@@ -104,7 +104,7 @@ pub struct ScheduleDetails {
     pub stored: u64,
     /// The number of runs that were skipped, because a consumer group had not finished the previous run.
     pub skipped: u64,
-    /// The number of runs that the topic did not take.
+    /// The number of runs whose message the topic refused.
     pub refused: u64,
     /// Present if the expression `cron` does something that its author cannot have intended. The text says what the
     /// expression does, and how to write it instead.
@@ -315,7 +315,7 @@ pub enum ScheduleAction {
         by_worker: bool,
     },
     Pause,
-    /// Like `Move`, and ends a pause.
+    /// Ends a pause, and sets the time of the next run.
     Resume {
         revision: u64,
         plan: Plan,

@@ -21,9 +21,10 @@ const VERSION: u8 = 4;
 /// The version of the checkpoint's encoding that includes the streams. It is used after the cluster's first stream is
 /// created.
 const VERSION_WITH_STREAMS: u8 = 6;
-/// The version of the checkpoint's encoding in log format 3. It adds the streams and the sweeps at the end.
+/// The version of the checkpoint's encoding in log format 3. It ends with two more fields: the streams, and the large
+/// deletions in progress (sweeps).
 const VERSION_WITH_SWEEPS: u8 = 7;
-/// The version of the checkpoint's encoding from log format 4 on. This version adds three fields after the sweeps: the
+/// The version of the checkpoint's encoding from log format 4 on. It appends three fields to the previous version: the
 /// log format, the policy and the imported streams. From log format 5 on, `max_ended_jobs`, the revocations and the
 /// restores follow.
 const VERSION_WITH_FORMAT: u8 = 8;
@@ -72,7 +73,8 @@ impl Checkpoint {
         self.format.map_or(1, |(number, _)| number)
     }
 
-    /// Returns cluster time minus the replicated clock, in milliseconds. Returns `None` before log format 3.
+    /// Returns how many milliseconds cluster time is ahead of the replicated state's own clock. Returns `None` before
+    /// log format 3.
     pub fn cluster_time_lead_ms(&self) -> Option<i64> {
         Some(self.streams.time.date_ms(self.applied?.term, 0).cast_signed()).filter(|ms| *ms > 0)
     }

@@ -20,9 +20,8 @@ use crate::{
 };
 
 impl Damage {
-    /// Builds a damage report for the entry `from` of a closed log, although the entry is intact. [`Self::cut`] can
-    /// then delete that entry and all later ones, even if they are committed. `last` is `(term, index)` of the log's
-    /// last entry.
+    /// Declares the intact entry `from` of a closed log damaged, so that [`Self::cut`] can delete it and all later
+    /// entries, even committed ones. `last` is `(term, index)` of the log's last entry.
     pub fn declare_entry_damaged(
         dir: &Path,
         stamp: Stamp,

@@ -50,7 +50,8 @@ pub(crate) struct ExistingLog {
     pub(crate) start: Start,
     pub(crate) vote_slots: Slots,
     pub(crate) start_slots: Slots,
-    /// The saved commit position. `None` if its file is missing or unreadable. Then repair creates the file again.
+    /// The saved commit position. `None` if its file is missing or unreadable, in which case the repair recreates the
+    /// file.
     pub(crate) committed_slots: Option<Slots>,
     /// The segments to keep. The last one is truncated to its valid length.
     pub(crate) segments: Vec<Segment>,

@@ -26,7 +26,7 @@ pub struct NodeActivity {
     pub current_publish_us: Option<u32>,
     /// The mean duration of a flush.
     pub flush_us: Vec<Option<u32>>,
-    /// The mean time until a message of this node's clients was committed or timed out.
+    /// The mean time that a message from this node's clients took to be committed or to time out.
     pub publish_us: Vec<Option<u32>>,
     pub flushes_per_s: Vec<Option<u32>>,
     pub publishes_per_s: Vec<Option<u32>>,

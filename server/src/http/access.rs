@@ -43,8 +43,8 @@ use crate::{
 
 pub(super) use self::restricted::provide_service;
 
-/// A request extension that signals a successful login. It is cancelled as soon as any request on the same connection
-/// presents a valid token.
+/// A request extension that signals a successful login. The signal is the cancellation of the `CancellationToken`. It
+/// fires as soon as any request on the same connection presents valid credentials.
 #[derive(Clone)]
 pub(crate) struct Authenticated(pub(crate) CancellationToken);
 

@@ -64,7 +64,7 @@ pub(super) struct PublishQuery {
     /// The record is deleted after this many milliseconds.
     #[schemars(range(min = 1))]
     ttl_ms: Option<u64>,
-    /// The record is delivered after this many milliseconds. Excludes `at`, `expect` and `expect_key`.
+    /// The record is delivered after this many milliseconds. Cannot be combined with `at`, `expect` or `expect_key`.
     delay_ms: Option<u64>,
     /// The time of delivery, in microseconds since the Unix epoch.
     #[schemars(with = "Option<f64>", description = "The time of delivery, in Unix seconds.")]
@@ -157,7 +157,7 @@ pub(super) struct ReadQuery {
     /// How many of the topic's newest records to read. Only one of `last`, `from` and `since` is allowed. If all are
     /// missing, `last` is 50.
     last: Option<u64>,
-    /// Reads the newest records below this offset, to page backwards. Excludes `from`, `since` and `key`.
+    /// Reads the newest records below this offset, to page backwards. Cannot be combined with `from`, `since` or `key`.
     before: Option<u64>,
     /// The first offset to read.
     from: Option<u64>,
@@ -167,7 +167,7 @@ pub(super) struct ReadQuery {
         description = "The time of the first record, in Unix seconds."
     )]
     since: Option<i64>,
-    /// Reads only the records of this key, including tombstones. Excludes `since`.
+    /// Reads only the records of this key, including tombstones. Cannot be combined with `since`.
     key: Option<String>,
     /// Maximum number of records in the answer.
     limit: Option<u64>,

@@ -37,7 +37,7 @@ pub struct Mark {
     pub index: u64,
     /// The horizontal position of the line in percent of the window; 0 if the log index is before the window.
     pub x: f64,
-    /// Whether the log index is before the window.
+    /// Whether the log index lies before the part of the log that the figure shows.
     pub off: bool,
     pub colour: Colour,
     /// The text row of the label. Row 0 is nearest to the bars.
@@ -87,8 +87,10 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
-/// Returns the marks above the bars. If the node has doomed entries, marks where they begin. Otherwise a leader shows
-/// its followers' match indexes, and any other node marks where the `replaced` entries began.
+/// Returns the labels above the bars of a node's log.
+///
+/// If the leader is going to replace some of the node's entries, labels where they begin. Otherwise a leader shows its
+/// followers' match indexes, and a non-leader shows where the already `replaced` entries began.
 pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
         status.role != Role::Leader
@@ -146,8 +148,8 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
         })
         .collect();
     place_labels(marks.iter_mut());
-    // Keep only the label in the row nearest to the bars, because that label crosses no other mark's line. Sorting by
-    // row puts it first.
+    // Keep only the label nearest to the bars, because it is the one that crosses no other label's line. Sorting by row
+    // puts it first.
     sort_by_key(&mut marks, |mark| mark.row);
     if let Some((first, others)) = marks.split_first_mut() {
         if let [other] = others {

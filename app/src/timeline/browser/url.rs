@@ -55,9 +55,9 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // If the previous URL has an event but no time, replace its history entry instead of adding a new entry.
-            // Opening that URL pauses the timeline, and pausing adds the time to the URL. If the entry stayed, the back
-            // button would return to it and be sent forward again at once.
+            // Keep the back button working. A URL with an event but no time redirects: opening it pauses the timeline,
+            // which adds the time to the URL. Going back to that URL would redirect again, so replace its history
+            // entry.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

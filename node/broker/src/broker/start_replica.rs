@@ -41,8 +41,8 @@ struct LogAndIndex {
 }
 
 impl Broker {
-    /// Opens the log and its index. Immediately checks the entries that are not indexed yet for damage, because the
-    /// Raft engine reads them before repairs can run. The scrubber checks the older entries later.
+    /// Opens the log and its index. Entries that are not indexed yet are checked for damage at once, because the Raft
+    /// engine reads them before repairs can run. Older entries are checked later, in the background.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<LogAndIndex> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),

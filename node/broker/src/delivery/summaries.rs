@@ -129,8 +129,8 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Cons
     Some(ConsumerStats { key, line, backlog })
 }
 
-/// Returns the consumer's `Backlog` with a `count` of 0. The caller must count the records, starting at the offset
-/// `first`. `known` is the backlog from the previous summary.
+/// Prepares the `Backlog` of a consumer, but leaves its `count` at 0. The caller must count the records from the offset
+/// `Backlog::first` on. `known` is the result of the previous count.
 fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
@@ -148,8 +148,8 @@ fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backl
     }
 }
 
-/// One step of a listing: the consumers visited during one hold of the state's lock. A consumer has a `GroupLine` only
-/// if `is_lag_cheap_to_count` is true for it.
+/// The consumers that a listing visits while it holds the state's lock once. Each comes with its description
+/// (`GroupLine`) only if its lag is cheap to count.
 type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {

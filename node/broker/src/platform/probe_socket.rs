@@ -19,7 +19,7 @@ pub struct ReceivedDatagram {
 pub trait ProbeSocket: Send + Sync {
     /// Sends a datagram to the time port of `member`, which is `port + 200`. Sends nothing if the host is empty.
     fn ask(&self, member: &Member, datagram: Bytes);
-    /// Answers a datagram that came from the address `to`.
+    /// Sends the answer to a datagram. `to` is the address of that datagram's sender.
     fn answer(&self, to: SocketAddr, datagram: Bytes);
     /// Waits for the next datagram. Waits forever if none can arrive any more.
     fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>>;

@@ -75,12 +75,12 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostEntriesBound,
-    /// Chunks at or after this log index count as temporary disk use. A *chunk* is an entry that holds live records
-    /// copied by cleaning.
+    /// From this log index on, chunks count as temporary disk use. A *chunk* is a log entry of still-needed records
+    /// that were copied from older entries.
     ///
-    /// From this index on, this node's log holds both a chunk and its original records, until a later cut frees the
-    /// originals. The originals of earlier chunks lie before the snapshot. This node does not store them, so a cut
-    /// would free nothing.
+    /// For such a chunk, this node also stores the original records, so deleting the old entries will free space. The
+    /// originals of earlier chunks lie before this node's snapshot. It does not store them, so there is nothing to
+    /// free.
     own_copies_from: RwLock<u64>,
 }
 
@@ -180,8 +180,8 @@ impl LogStore {
         *committed = applied.map(convert::to_engine_log_id).max(*committed);
     }
 
-    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the log index of the latest entry that
-    /// ordered a cut (a deletion of the log's start), according to the restored state.
+    /// Call this after the state was restored, to set `own_copies_from`. `cut_entry` comes from the restored state: it
+    /// is the index of the latest entry that ordered the deletion of the log's oldest entries.
     pub(crate) fn set_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }

@@ -1,8 +1,8 @@
 //! The contents of a snapshot, which can be hundreds of megabytes.
 //!
-//! The Raft engine requests the snapshot often: on startup, at each cut, and before each attempt to reach a lagging
-//! follower. It applies no entry until the request is answered. To keep that wait short, the engine receives only a
-//! reference to the file. The file is read later, once a follower is connected.
+//! The Raft engine requests the snapshot often: on startup, whenever old log entries are deleted, and before each
+//! attempt to reach a lagging follower. It applies no entry until the request is answered. To keep that wait short, the
+//! engine receives only a reference to the file. The file is read later, once a follower is connected.
 
 use std::{io, sync::Arc};
 
@@ -18,8 +18,8 @@ pub(crate) enum SnapshotData {
 }
 
 impl SnapshotData {
-    /// Returns the snapshot's bytes: the encoded state after applying the entry `last`. Fails if a later cut has
-    /// replaced the file with a newer snapshot.
+    /// Returns the snapshot's bytes: the encoded state after applying the entry `last`. Fails if a newer snapshot has
+    /// since replaced the file.
     pub(super) async fn load(self, last: Option<LogId>) -> io::Result<Bytes> {
         match self {
             Self::InMemory(bytes) => Ok(bytes),

@@ -1,7 +1,9 @@
 //! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
 //!
-//! A record that cleaning has copied is read from its chunk. If a locator (a file of record positions) lists a record,
-//! only that record's bytes are read, not its whole entry.
+//! Log cleaning copies still-needed records from old entries into new ones (*chunks*). Such a record is read from its
+//! chunk.
+//!
+//! If a *locator*, a file of record positions, lists a record, only that record's bytes are read, not its whole entry.
 //!
 //! Entries in memory are read directly. Files are read on the blocking pool.
 
@@ -43,8 +45,8 @@ const MAX_SEARCH_POSITIONS: usize = 256;
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// How long a read waits for this node to install a snapshot, or to receive the chunks that follow the snapshot. Chunks
-/// hold the records that cleaning has copied.
+/// How long a read waits for this node to catch up from a snapshot. That means installing the snapshot, or receiving
+/// the older records that the leader sends after it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for another reader, in case that reader is loading the same entry. The wait is short, because
 /// a slow client can stall the other reader.
@@ -79,7 +81,7 @@ pub(crate) enum OnDamage {
 enum ReadPurpose {
     Client,
     /// The records are for delivery to a consumer. The next job is often in the same log entry, so this read loads and
-    /// caches whole entries. It does not use a locator to load single records.
+    /// caches whole entries, never single records.
     Delivery(OnDamage),
 }
 
@@ -253,18 +255,17 @@ impl Replica {
         self.none_if_cut(first_index, read).await
     }
 
-    /// Wraps a successful `read` in `Some`, and turns a retryable error into `Ok(None)`. After `None`, the caller must
-    /// look up its records again and retry.
+    /// Turns the error of `read` into `Ok(None)` if a retry can help. The caller must then look up its records again
+    /// and retry.
     ///
-    /// An error is retryable in two cases: a cut of the log has deleted the entry `first_index`, or the read hit damage
-    /// that is now repaired.
+    /// A retry can help in two cases: the entry `first_index` was deleted with the log's oldest entries, or the read
+    /// hit damage that is now repaired.
     async fn none_if_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // A file can be missing because the log's start was cut off. The state might not show that cut yet,
-                // because a snapshot installation replaces the files before it updates the state. So wait briefly for
-                // the state.
+                // The file may be missing because the oldest log entries were deleted. Wait briefly for the state to
+                // confirm that: installing a snapshot replaces the files before it updates the state.
                 let is_cut = self
                     .await_state(|state| state.index.first_index() > first_index)
                     .await;

@@ -1,5 +1,5 @@
-//! Reads all live records of a log entry or a chunk, whatever their topics. These functions block on disk reads, but
-//! never hold the state's lock during a read.
+//! Reads the still-needed records of all topics from a log entry, or from a chunk (an entry of records copied from
+//! older entries). These functions block on disk reads, but never hold the state's lock during a read.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -56,7 +56,8 @@ impl LiveReader {
         Ok(records)
     }
 
-    /// Returns the records of a chunk that have an offset, including those that were deleted after they were copied.
+    /// Returns the records in a chunk, which is a log entry of records copied from older entries. Leaves out records
+    /// without an offset. Includes records that were deleted after they were copied.
     pub(super) fn messages_in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Committed>> {
         Ok(self
             .read_chunk_records(place)?
@@ -75,8 +76,11 @@ impl LiveReader {
         }
     }
 
-    /// Locks the state and returns it together with the `EntryNote` of the applied entry `log_index`. If the entry is
-    /// in a sealed index segment, loads that segment's tables into `tables`, unless `tables` is already filled.
+    /// Locks the state, and looks up the data needed to compute the record offsets in the applied entry `log_index`.
+    /// Returns the lock and that data.
+    ///
+    /// `tables` is a cache: if the lookup needs an index file and `tables` is `None`, the file's tables are loaded into
+    /// it.
     pub(crate) fn entry_note(
         &self,
         log_index: u64,
@@ -106,8 +110,9 @@ impl LiveReader {
         Ok((state, note))
     }
 
-    /// Returns the live records of `entry`, including delayed records, but no copies made by cleaning. The entry must
-    /// already be applied. Fails with `NotFound` if the entry was deleted in the meantime.
+    /// Returns the records of `entry` that are still needed, including delayed ones. Leaves out records that were
+    /// copied there from older entries. The entry must already be applied. Fails with `NotFound` if the entry was
+    /// deleted in the meantime.
     pub(crate) fn live_records_in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
         let Change::Records(batch) = Change::decode(entry).map_err(invalid_data_error)? else {
             return Ok(Vec::new());

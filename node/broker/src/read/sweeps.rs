@@ -8,16 +8,17 @@ use wiber_protocol::rpc::PublishOutcome;
 
 use crate::replica::Replica;
 
-/// A sweep counts as stuck if this node applies no entry for this long.
+/// A large deletion, which spans several log entries, counts as stuck if this node applies no entry for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Waits until the committed rollups in `streams` have finished. A rollup is a NATS message that deletes older
-    /// messages. A large rollup runs as a *sweep*: a deletion over several log entries.
+    /// messages, which can take several log entries.
     ///
-    /// A rollup's outcome does not say whether it started a sweep, so each of the `streams` is checked. If this node
-    /// cannot catch up with the leader, returns early. That is not an error, because the rollup messages are already
-    /// stored.
+    /// Checks every stream, because a rollup's outcome does not say whether its deletion is still going on.
+    ///
+    /// Returns early if this node cannot catch up with the leader. That is not an error, because the rollup messages
+    /// are already stored.
     pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
         if self.await_read_index().await.is_ok() {
             let (removed, log_index) = (0, self.applied_index());
@@ -28,11 +29,11 @@ impl Replica {
         }
     }
 
-    /// If `outcome` is [`PublishOutcome::Sweeping`], waits until the sweep has ended and returns
-    /// [`PublishOutcome::TopicChanged`]. Returns other outcomes unchanged.
+    /// Waits for a large deletion (a sweep) to end, if `outcome` is [`PublishOutcome::Sweeping`]. Then returns
+    /// [`PublishOutcome::TopicChanged`]. Other outcomes are returned unchanged.
     ///
-    /// If the sweep makes no progress, stops waiting and returns `Sweeping`. The sweep itself resumes once the cluster
-    /// can commit again.
+    /// If the deletion makes no progress, stops waiting and returns `Sweeping`. The deletion itself resumes once the
+    /// cluster can commit again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;

@@ -11,8 +11,8 @@ pub(crate) struct DiskState {
     pub(crate) stalled_ms: AtomicU64,
     /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
     pub(crate) is_muted: Arc<AtomicBool>,
-    /// The last term that this node kept leading after it had been replaced. Its disk was full, so its engine could not
-    /// step down, and kept the leader's role while the new leader committed entries.
+    /// The last term in which this node's Raft engine wrongly kept the role of leader. That happens on a full disk: the
+    /// engine cannot step down, although a new leader is already committing entries.
     pub(crate) replaced_term: AtomicU64,
 }
 

@@ -1,8 +1,8 @@
 //! Limits a user to some subjects of a stream. The same rule applies on every port.
 //!
-//! A right is a list of patterns. If one pattern matches a stream's name, the right normally covers all of the stream's
-//! subjects. The exception is a list that also has patterns for only some of those subjects. The user is then *limited*
-//! to the subjects that these patterns cover.
+//! A right is a list of patterns. A pattern that matches a stream's name normally grants all of the stream's subjects.
+//! But if the list also has patterns that match only some of those subjects, the user is *limited* to the matching
+//! subjects.
 //!
 //! On the client port, the subject of a record is its key.
 
@@ -101,8 +101,8 @@ impl Rights {
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
     }
 
-    /// Fails if the request `used` touches a stream subject that the user has no right for. The caller must separately
-    /// check the right for the topic's name.
+    /// Fails if the request, described by `used`, touches a stream subject that the user has no right to. Does not
+    /// check the right to the topic itself; the caller must do that.
     pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {

@@ -1,6 +1,7 @@
-//! Runs the leader tasks. When a scheduled message, an expiry marker or an advisory is needed, `apply` publishes
-//! nothing and only stores a task in the state. On the leader, this module publishes each task's message when the task
-//! is due.
+//! Publishes the messages that the cluster itself must send: scheduled messages, expiry markers and NATS advisories.
+//!
+//! Applying a log entry cannot publish anything, so it only stores a *leader task* in the state. On the leader, this
+//! module publishes each task's message when the task is due.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -24,14 +25,15 @@ use crate::{
     write::Stamper,
 };
 
-/// The limits of one commit: the number of leader tasks, and the total size of their messages.
+/// The limits of one commit of messages that the leader publishes by itself: their number, and their total size.
 const TASKS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
 /// While tasks exist, the leader checks at least this often whether any is due. The leader also pauses this long after
 /// a failure.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Publishes the messages of due leader tasks while this node leads.
+/// Publishes the messages that the cluster sends by itself at a set time (*leader tasks*). Works only while this node
+/// is the leader.
 pub(crate) struct Scheduler {
     pub replica: Arc<Replica>,
     pub stamper: Arc<Stamper>,
@@ -40,7 +42,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Waits for leader tasks to become due, and publishes their messages. Runs forever.
+    /// Publishes the cluster's own messages, such as scheduled messages, as they become due. Runs forever.
     pub(crate) async fn run(self) {
         let (mut applied, mut last_error, mut failed) =
             (self.replica.watermarks.background_work(), None, BTreeSet::new());
@@ -78,8 +80,8 @@ impl Scheduler {
         }
     }
 
-    /// Publishes the messages of some due tasks. `failed` lists the serials of tasks that have failed before. Those
-    /// tasks are retried only when no other task is due.
+    /// Publishes the messages of some due tasks. `failed` identifies the tasks that have failed before, by serial
+    /// number. Those are retried only when no other task is due.
     async fn fulfil_due(&self, term: u64, now_us: i64, failed: &mut BTreeSet<u64>) -> Result<(), ApiError> {
         let replica = &*self.replica;
         let due: Vec<(LeaderTaskName, LeaderTask)> = {
@@ -173,8 +175,8 @@ impl Scheduler {
                     ],
                 );
                 draft = MessageDraft::new(subject.to_string(), block, Bytes::new());
-                // Store the marker only if the subject still has no message, because a new value makes the marker
-                // obsolete.
+                // The marker says that the subject's last message has expired. So store it only if the subject still
+                // has no message.
                 draft.rules.expect_subject = Pattern::new(&subject).ok().map(|subject| (subject, 0));
             }
             LeaderAction::Schedule { offset, due_us } => {

@@ -17,9 +17,9 @@ const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 const BACKUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PURGE_RETRY_PERIOD: Duration = Duration::from_secs(1);
 
-/// Each time `cut` changes, deletes this node's log entries up to `cut`. If `backups` still need these entries and the
-/// disk is not full, first waits a limited time for the backups. Runs until the engine stops. Returns an error if the
-/// disk fails.
+/// Deletes this node's log entries up to `cut`, each time `cut` changes. If `backups` still need those entries, first
+/// waits a limited time for them, unless the disk is full. Runs until the Raft engine stops, or until the disk fails,
+/// which is an error.
 pub(crate) async fn run(
     raft: Raft,
     histories: Arc<Histories>,

@@ -24,8 +24,8 @@ use super::{
     results,
 };
 
-/// Returns the least urgent purpose among `records`. Returns `None` if any record has no purpose, and so must wait for
-/// free space.
+/// Returns the least urgent of the reasons (purposes) for which `records` may use the reserved disk space. Returns
+/// `None` if any record has no such reason, and so must wait for free space.
 pub(super) fn purpose_of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
     let mut least = TopicChange;
     for atomic in atomic_batches(records) {
@@ -52,7 +52,7 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Publish if let Command::Step(op) = Command::classify(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),
-        // A small result or a tombstone counts as a part of its job's acknowledgement.
+        // A small result or a tombstone may use the reserved disk space just like the job's acknowledgement.
         Command::Publish if results::is_small(record) => in_queue(&first.topic, Consuming),
         Command::Publish => in_queue(&first.topic, LargeResult),
         Command::Note { queue } if results::is_small(record) => in_queue(queue, Consuming),
@@ -60,7 +60,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Step(op) if matches!(op.action, StepAction::Progress { .. }) => {
             in_queue(&op.queue, Retrying)
         }
-        // Steps and signals may use the reserve, because a job cannot finish unless they are stored.
+        // A job's steps and signals may use the reserved disk space, because the job cannot finish unless they are
+        // stored.
         Command::Step(StepOp { queue, .. }) | Command::Signal(SignalOp { queue, .. }) => in_queue(
             queue,
             if results::is_small(record) {
@@ -82,8 +83,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
             GroupAction::Ack { .. } => in_queue(topic, Consuming),
             GroupAction::Seek { .. } => in_queue(topic, Retrying),
             GroupAction::DeadLetter { .. } => unreachable!("a dead letter is a command of its own"),
-            // These actions get no purpose, so they cannot use the reserve. They exist only in old log formats, which
-            // have no queues.
+            // These actions may not use the reserved disk space. They cannot help to drain a queue, because they exist
+            // only in old log formats, which have no queues.
             GroupAction::Create { .. }
             | GroupAction::Configure { .. }
             | GroupAction::Deliver { .. }
@@ -114,8 +115,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         },
         Command::Schedule(op) => match op.action {
             ScheduleAction::Delete | ScheduleAction::Pause => Some(TopicChange),
-            // In a queue, setting or resuming a schedule may use the reserve. A worker sets its schedule before it
-            // joins, so a refusal would keep the worker from starting.
+            // In a queue, setting or resuming a schedule may use the reserved disk space. A worker sets its schedule
+            // before it takes jobs, so a refusal would keep it from starting.
             ScheduleAction::Set { .. }
             | ScheduleAction::SetInQueue { .. }
             | ScheduleAction::Resume { .. } => in_queue(topic, Retrying),
@@ -124,9 +125,10 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
     }
 }
 
-/// Returns the purpose of delivering delayed messages. From log format 4 on, this is `Storing` in every topic, because
-/// the delivered copy replaces the original record. Returns `None` in older formats, where cleaning could free the
-/// original only by copying the whole log.
+/// Decides whether a delayed message may use the reserved disk space when it becomes due. Delivering it stores a copy.
+///
+/// From log format 4 on it may, in every topic, because the copy replaces the original record. In older formats it may
+/// not (`None`), because the original could be freed only by copying the whole log.
 pub(crate) fn purpose_of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }
@@ -142,8 +144,8 @@ pub(crate) fn purpose_of_group_change(
         // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each group
         // member or pull leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
-        // Let the declaration of a new queue use the reserve. A job that adds follow-up jobs can finish only after its
-        // worker has declared their queues.
+        // Declaring a new queue may use the reserved disk space. A job that adds follow-up jobs can finish only after
+        // its worker has declared their queues.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {
             return (state.log_format() >= 4).then_some(Storing);
         }

@@ -1,11 +1,11 @@
-//! Detects corruption in the files that are needed to restore the newest moment.
+//! Detects corruption in the backup files that are needed to restore the latest state.
 //!
-//! A busy cluster writes files faster than `scrubber.rs` reads them. So the most suspicious file is read next, judging
-//! by the modification times in the listing. A file is suspicious if its modification time has changed, or is unusually
-//! long after the time in the file's name. Both are signs that the file was overwritten.
+//! A busy cluster writes files faster than `scrubber.rs` can check them, so the most suspicious file is checked next. A
+//! file is suspicious if it seems to have been overwritten: its modification time has changed, or is unusually long
+//! after the time in the file's name.
 //!
-//! While a file cannot be read, the reported age of the backup rises. A new base makes the unreadable file unnecessary.
-//! The file is not deleted, because it could still be intact.
+//! While a file cannot be read, the reported age of the backup rises, until a new base backup makes the file
+//! unnecessary. The file is not deleted, because it could still be intact.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 
@@ -29,11 +29,12 @@ enum Urgency {
     Rewritten,
 }
 
-/// The listed files of one base and of the pieces after it.
+/// The backup files to check: one base backup, and the pieces of the log that follow it.
 #[derive(Default)]
 pub(super) struct Scrub {
     pub base: Moment,
-    /// `(listed time, urgency)` for each key. Each new base clears this map, so it holds at most one day's files.
+    /// `(modification time, urgency of a check)` for each backup file, by its key in the store. Each new base backup
+    /// clears this map, so it holds at most one day's files.
     files: BTreeMap<String, (i64, Urgency)>,
     pub found: Option<Changed>,
 }
@@ -85,7 +86,7 @@ pub(super) fn is_damaged(
     Ok(true)
 }
 
-/// Returns the key of the piece that ends with this entry, if it is damaged.
+/// Checks the backup file (piece) that ends with the log entry `index`. Returns its key in the store if it is damaged.
 pub(super) fn damaged_piece(store: &Store, catalog: &Catalog, index: u64) -> anyhow::Result<Option<String>> {
     let Some(piece) = catalog.pieces.iter().rfind(|piece| piece.end.index == index) else {
         return Ok(None);

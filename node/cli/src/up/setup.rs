@@ -67,7 +67,8 @@ pub(super) fn config(
     {
         bail!("--node-port is for a new configuration; change the ports in {name}");
     }
-    // Check only the stopped nodes, because the gateway adopts the nodes that already run with this data.
+    // Check only the stopped nodes. Nodes that already run with this data are not started again: the gateway takes them
+    // over.
     let stopped: Vec<_> = (file.nodes.iter())
         .filter(|node| !is_running(&options.data_root, node))
         .collect();
@@ -148,8 +149,8 @@ fn first_ports() -> impl Iterator<Item = u16> {
         .flat_map(|start| (start..start + 100).step_by(10))
 }
 
-/// Returns the ports to try as a cluster's first port. If `first` is one of the default ports, it is the only
-/// candidate. Otherwise the user has chosen it, and `first + 3` and `first + 6` are tried as well.
+/// Returns the ports to try as a cluster's first port. A default port has no alternatives. For a port that the user
+/// chose, the candidates are `first`, `first + 3` and `first + 6`.
 fn port_candidates(first: u16) -> impl Iterator<Item = u16> {
     let count = if first_ports().any(|port| port == first) {
         1

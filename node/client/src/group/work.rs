@@ -215,7 +215,8 @@ impl Group {
         }
     }
 
-    /// Sends a finish: the command line `head`, which acknowledges the job, followed by the messages.
+    /// Completes a job: sends the command line `head`, which acknowledges the job, followed by the messages to store
+    /// with it.
     async fn send_finish(
         &self,
         head: Vec<u8>,
@@ -257,15 +258,15 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // Pass `None` as `if_own`, because a finish has no fixed result to return. If a lost attempt took effect, the
-        // cluster answers the retry with the original offsets. If these have left the duplicate window, the error is
-        // `Unknown`.
+        // Pass `None` as `if_own`: the result is the offsets of the stored messages, which only the cluster knows. If
+        // an unanswered attempt took effect, the cluster answers the retry with those offsets. If it no longer
+        // remembers them (they have left the duplicate window), the error is `Unknown`.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
 
-    /// Returns whether `line` reports that this group does not exist. Returns false if it reports a missing queue for a job
-    /// that a finish adds.
+    /// Returns whether `line` reports that this group does not exist. The names must be compared: finishing a job can
+    /// add jobs to other queues, and the same reply reports that one of those is missing.
     fn reports_missing_group(&self, line: &str) -> bool {
         matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
@@ -300,9 +301,9 @@ impl Group {
 
     /// Sends a job's answer, with retries. `own` is the kind of this answer, such as `Acked`.
     ///
-    /// A retry can find the receipt expired after an earlier attempt got no reply. The client then asks the cluster for
-    /// the job's last answer. If that equals `own`, the earlier attempt took effect, and the call returns `if_own`, or
-    /// `Unknown` if `if_own` is `None`.
+    /// If a retry finds the receipt expired, an earlier attempt that got no reply may have succeeded. To find out, the
+    /// client asks the cluster for the job's last answer, and compares it with `own`. If they match, the call returns
+    /// `if_own`, or `Unknown` if `if_own` is `None`.
     async fn send_answer<T>(
         &self,
         command: &Bytes,
@@ -321,10 +322,10 @@ impl Group {
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| unknown_after_lost_attempt(&expired)),
-            // In these two cases, the lost attempt certainly had no effect. First, the job has no answer at all.
-            // Second, the attempt was an acknowledgement or a rejection, but the job's last answer is different.
-            // Acknowledgements and rejections are final, so no later answer could have replaced them. A nack or a
-            // deferral leaves the receipt valid, so a later answer could have replaced it.
+            // The attempt whose reply was lost certainly had no effect, in two cases. Either the job has no answer at
+            // all. Or the attempt was an acknowledgement or a rejection, and the job's last answer is different: those
+            // two are final, so a later answer cannot have replaced them. A nack or a deferral is not final, so for
+            // these a different last answer proves nothing.
             (LastAnswer::Unanswered, _)
             | (
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
@@ -396,9 +397,9 @@ impl Group {
         Ok(line)
     }
 
-    /// Turns a refusal into an outcome. If `may_be_done` is set, an earlier attempt might have succeeded, so the
-    /// refusal becomes `Unknown`. The exception is an error that ends the receipt: it is returned unchanged, and the
-    /// caller checks whether the earlier attempt succeeded.
+    /// Decides what a node's refusal means for the request. If an earlier attempt might have succeeded (`may_be_done`),
+    /// the result is `Unknown`. The exception is an error which says that the receipt is no longer valid: it is
+    /// returned unchanged, and the caller checks whether the earlier attempt succeeded.
     pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::from_refusal_line(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {

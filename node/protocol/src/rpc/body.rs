@@ -86,10 +86,10 @@ pub enum AppendReply {
 pub struct VoteRequest {
     pub vote: Vote,
     pub last: Option<LogId>,
-    /// In a vote request: true if the old leader asked for this election, or if a majority has lost the leader.
-    /// Followers then vote at once, without waiting for the leader's lease to end.
+    /// In a vote request, true makes followers vote at once, without waiting for the leader's lease to end. It is set
+    /// if the old leader asked for this election, or if a majority has lost the leader.
     ///
-    /// In a pre-vote request: true turns the request into the question "have you lost the leader?".
+    /// In a pre-vote request, true turns the request into the question "have you lost the leader?".
     pub leadership_transfer: bool,
 }
 
@@ -165,7 +165,7 @@ pub enum PublishOutcome {
     NoSuchGroup,
     /// The cluster already has the maximum number of consumer groups. Nothing was changed.
     TooManyGroups,
-    /// The consumer group refused the change, for example because it acknowledges records that were never delivered.
+    /// The consumer group refused the change, for example an acknowledgement of records that were never delivered.
     /// Nothing was changed.
     OutOfGroupRange,
     /// The change to the topic is in effect. It deleted `removed` records.
@@ -300,9 +300,8 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the highest frame version to announce to an older node. An older node derives the sender's log format
-    /// from the frame version. If we announced a higher version, it could assume that we accept a format newer than
-    /// `self.format`.
+    /// Returns the highest frame version to announce to an older node. Such a node infers from the frame version which
+    /// log formats we accept, so a higher version could imply a format newer than `self.format`.
     pub fn frames(self) -> u32 {
         match self.format {
             1 => super::FORMAT_2_FRAMES - 1,
@@ -312,15 +311,15 @@ impl MaxFormat {
     }
 }
 
-/// A request for marks of the receiver's log, see [`LogMark`]. The sender compares them with its own log.
+/// Asks for hashes of the receiver's log, see [`LogMark`]. The sender compares them with those of its own log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryRequest {
-    /// The log indexes of the marks. There are at most [`MAX_LOG_MARKS`]. For an index after the receiver's last
-    /// committed entry, the receiver returns the mark of that last committed entry.
+    /// The log indexes at which the receiver should report the hash of its log. There are at most [`MAX_LOG_MARKS`]. An
+    /// index after the receiver's last committed entry is treated as that last entry.
     pub at: Vec<u64>,
 }
 
-/// Maximum number of marks in one [`HistoryRequest`].
+/// Maximum number of log indexes in one [`HistoryRequest`].
 pub const MAX_LOG_MARKS: usize = 256;
 
 /// A position of a committed log entry, with a hash over the log up to this entry.
@@ -342,7 +341,7 @@ pub struct LogMark {
 pub struct HistoryReply {
     /// The last entry that the answering node knows to be committed.
     pub committed: Option<LogId>,
-    /// One mark for each index of the request, in its order. `None` if the log no longer has the entry.
+    /// The log's hash at each requested index, in the order of the request. `None` if the log no longer has the entry.
     pub marks: Vec<Option<LogMark>>,
 }
 
@@ -378,8 +377,8 @@ pub enum Request {
     FollowersRead {
         term: u64,
     },
-    /// Asks which messages a NATS consumer granted to a delivery request. The node that made the delivery request sends
-    /// this if it cannot apply the request itself.
+    /// Asks which messages a NATS consumer has assigned to a delivery request. The node that made that request asks
+    /// this if it cannot apply the request's log entry itself.
     Grants {
         receiver: u64,
     },
@@ -411,8 +410,8 @@ pub enum Request {
         from: u64,
         to: u64,
     },
-    /// Asks for the receiver's copy of the snapshot at the start of its log (the cut), from byte `offset` on. A node
-    /// sends this when its own snapshot is damaged.
+    /// Asks for the snapshot that the receiver's log starts from, beginning at byte `offset`. A node sends this when
+    /// its own copy is damaged.
     Cut {
         offset: u64,
     },
@@ -441,11 +440,11 @@ pub enum Response {
     Snapshot(Vote),
     Forward(ForwardReply),
     ReadIndex(ReadIndexReply),
-    /// The offset and the attempt of each granted message. `None` if the node has not applied the request, or has
-    /// forgotten the result.
+    /// The offset and the attempt number of each message that was assigned to the delivery request. `None` if the node
+    /// has not applied the request, or has forgotten the result.
     Grants(Option<Vec<(u64, u64)>>),
-    /// In reply to `Advance`: whether the leader accepted the request. In reply to `Withdraw`: whether the leader still
-    /// had the `Advance` request.
+    /// In reply to `Advance`: whether the leader accepted that request for a NATS consumer's messages. In reply to
+    /// `Withdraw`: whether the leader still had the request to withdraw.
     Advance(bool),
     Hello(Hello),
     History(HistoryReply),
@@ -475,7 +474,8 @@ pub struct DiskReport {
     pub log_bytes: u64,
     /// The disk counts as full when `log_bytes` reaches this size.
     pub capacity_bytes: u64,
-    /// How much reserved space log cleaning can fill with copied records before the disk counts as full.
+    /// How much of the reserved disk space may be used for copying still-needed records out of old log entries. Beyond
+    /// this amount, the disk counts as full.
     pub copy_bytes: u64,
     /// The index after the last entry of the log.
     pub end_index: u64,

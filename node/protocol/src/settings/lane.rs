@@ -36,7 +36,7 @@ settings! {
     changes LaneChanges;
 
     answer
-    /// The settings that a lane has of its own.
+    /// The settings that are set for one particular lane.
     LaneConfig {
         pub lane: String,
     }

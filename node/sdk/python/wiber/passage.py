@@ -1,9 +1,10 @@
-"""One run of a handler through its steps (a *passage*), from its first line until it ends or its job sleeps.
+"""One run of a handler (a *passage*), from its first line until it ends or its job sleeps.
 
-Steps can run concurrently, in threads or tasks. The delivery ends when the job sleeps or the attempt ends, and
-no step value can be stored after that. So both events first wait for the running steps, and no step begins while
-a sleep is being decided. A sleep also waits for the joins that are still listing their children, so that those
-children run during the sleep.
+A handler's steps can run concurrently, in threads or tasks. No step's value can be stored once the job sleeps or
+the attempt ends. So both first wait for the running steps, and no step begins while a sleep is being decided.
+
+A sleep also waits for any `join` call that is still sending its child jobs, so that those children run during
+the sleep.
 
 The coroutines in this module run on the library's loop. The plain methods run in the handler's threads.
 """
@@ -78,9 +79,7 @@ class Passage:
 
     @contextmanager
     def claim(self, name: str, is_in_step: bool = False) -> Iterator[None]:
-        """Reserves the name of a step, wait or join while that operation runs. Releases the name if the operation
-        fails.
-        """
+        """Reserves the name of a step, a wait or a `join` call while it runs. Releases the name if it fails."""
         if not isinstance(name, str):
             raise TypeError(f"the name of a step is a str, not {name!r}")
         label(name, "the name of a step")
@@ -101,11 +100,13 @@ class Passage:
             self.calls.discard(own)
 
     def holds_up(self, name: str) -> bool:
-        """Returns whether other work must end before the job can sleep in this wait or join."""
+        """Returns whether other work must end before the job can sleep in the wait or `join` call `name`."""
         return bool(self.running or self.listing - {name})
 
     def release(self, work: object) -> None:
-        """Takes a step out of `running`, or a name out of `listing`."""
+        """Marks `work` as ended. It is a running step, or the name of a `join` call that was sending its child
+        jobs.
+        """
         self.running.discard(work)
         self.listing.discard(work)
         threads.loop().call_soon_threadsafe(self._step_ended.set)
@@ -135,10 +136,11 @@ class Passage:
             logging.getLogger("wiber").warning(text, self.job._title, kind, name, pause)
 
     def warn_of_strays(self) -> None:
-        """Warns about messages that were added while a step or join ran, but outside its context.
+        """Warns about messages that may be lost: those added while a step or a `join` call ran, but outside its
+        context.
 
-        Called after a run that ends without a finish, so the messages were never stored. Later runs skip the
-        stored steps and joins, so nothing adds the messages again and they are lost.
+        Called after a run that did not complete the job, and so did not store these messages. Later runs skip
+        the steps and `join` calls that are already stored, so they would not add the messages again.
         """
         strays, self.strays = self.strays.copy(), {}
         if lost := {name: topic for name, topic in strays.items() if name in self._names}:
@@ -161,8 +163,8 @@ class Passage:
             return await self.ask(wanted)
 
     async def write(self, write: Write) -> Any:
-        """Writes a step, a wait or a piece of a join, and returns its stored document. Returns no document if the
-        caller already has the step's value, or if further pieces of the join follow.
+        """Stores a step, a wait or a batch of child jobs, and returns the stored document. Returns `None` if the
+        caller already has the step's value, or if more batches of children follow.
         """
         progress = None if self._reported == self._stored else self._reported
         try:
@@ -180,8 +182,8 @@ class Passage:
         return await self.ask(Find(write.kind, write.name))
 
     async def write_alone(self, write: Write, earlier_failure: BaseException | None) -> Any:
-        """Like `write`, for a wait or a piece of a join. If the write can put the job to sleep, first waits for the
-        concurrent steps.
+        """Like `write`, for a wait or a batch of child jobs. If the write can put the job to sleep, first lets the
+        steps that run concurrently end.
         """
         if write.may_sleep:
             await self.wait_for_others(write.name)
@@ -203,8 +205,8 @@ class Passage:
         return await asyncio.shield(threads.shared(decide()))
 
     async def wait_for_others(self, name: str) -> None:
-        """Waits for the concurrent steps to end. Warns if that takes long: a step that is itself waiting for this
-        sleep would cause a deadlock.
+        """Before the job sleeps, waits for the steps that run concurrently to end. Warns if that takes long,
+        because one of them might itself be waiting for the sleep, which is a deadlock.
         """
         text = (
             f"a job of {self.job.topic} cannot sleep in {name!r} until the steps beside it have ended; "

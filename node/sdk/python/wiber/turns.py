@@ -49,10 +49,10 @@ def _has_rate(settings: dict[str, Any]) -> bool:
 
 
 class Seat:
-    """The worker's current membership in one queue.
+    """The worker's current membership in one queue. A worker can leave and rejoin a queue, so `running` also
+    contains the jobs still running from earlier memberships.
 
-    `stop` returns to the cluster all jobs that were delivered after a given receipt. `running` contains the
-    queue's running jobs, including those from earlier memberships.
+    `stop(receipt)` gives back to the cluster every job that was delivered after the job with that receipt.
     """
 
     def __init__(
@@ -116,12 +116,12 @@ class Turns:
         self._timer: asyncio.TimerHandle | None = None
 
     def limit(self, concurrency: int, running: set[Lease], settings: dict[str, Any]) -> int:
-        """Returns the maximum number of jobs in flight for a queue that rejoins after a rest."""
+        """Returns the maximum number of jobs in flight for a queue whose turn has come again."""
         is_alone = not (self._resting or any(of.held for of in self._open))
         if is_alone and self._is_brisk and not _has_rate(settings):
-            # This queue is busy and no other queue is active, so allow its full concurrency. The child processes become
-            # free one by one. If the limit were the number of free children, the queue would have to rejoin for each
-            # job.
+            # This queue is busy and no other queue is active, so allow its full concurrency. Limiting it to the free
+            # child processes would be slow: they become free one by one, and the worker would have to rejoin the queue
+            # for each job.
             return concurrency
         return max(min(self._free(), _places(concurrency, running)), 1)
 
@@ -164,12 +164,12 @@ class Turns:
                 rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
-            # Rest the queues whose turn is over. Otherwise the cluster would replace each finished job with another job
-            # from the same queue, and the resting queues would never get a child process.
+            # Stop taking jobs from the queues whose turn is over. Otherwise the cluster would replace each finished job
+            # with another from the same queue, and the waiting queues would never get a child process.
             self._rest(lambda of: bool(of.held) and of.since < turn_ago)
         elif now >= self._next_turn:
-            # A child that has just finished a job is not spare while the job's outcome is being sent. The same
-            # membership is about to receive its next job, which will need that child.
+            # Do not count a child process as spare while the outcome of its last job is being sent. That job's queue is
+            # about to deliver its next job, which will need the process.
             spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
             if not is_awaited:
                 self._rest(lambda of: of.can_grow(spare))

@@ -1,6 +1,7 @@
 /**
- * Collects the messages that are committed together with a finish or a step. The size limits are checked as each
- * message is added, so an oversized message fails only the call that adds it, not the whole commit.
+ * Collects the messages that are committed together with a job's completion or with one of its steps. The size
+ * limits are checked as each message is added, so an oversized message fails only the call that adds it, not the
+ * whole commit.
  */
 
 import { TooLarge } from "./errors.js";
@@ -30,7 +31,7 @@ export class Batch {
   parts: Part[] = [];
   #bytes = 0;
 
-  /** `owner` describes the finish or the step, for use in error messages. */
+  /** `owner` says what the messages are stored with, a job's completion or a step. It is used in error messages. */
   constructor(
     private readonly owner: string,
     private readonly maxMessageBytes: number,

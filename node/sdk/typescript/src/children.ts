@@ -1,6 +1,6 @@
 /**
- * The child jobs of a join. They are sent to the cluster in batches and read back in pages, so even a million
- * children need little memory.
+ * The child jobs that a parent job waits for. They are sent to the cluster in batches and read back in pages, so
+ * even a million children need little memory.
  */
 
 import { checkSize } from "./batch.js";
@@ -10,7 +10,7 @@ import { MAX_BATCH, Message } from "./message.js";
 import { type ChildCounts, type JobFields, type JobStatus, outcomeOf, readable } from "./records.js";
 import { PIECE_BYTES } from "./store.js";
 
-/** The jobs of a join, each from `task.message` or `queue.message`. */
+/** The child jobs to pass to `join`. Create each with `task.message` or `queue.message`. */
 export type ChildSource<Of extends Message = Message> = Iterable<Of> | AsyncIterable<Of>;
 
 interface ChildFacts {
@@ -50,7 +50,7 @@ function forParent(child: ChildFields): JobFields {
   return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
 }
 
-/** @internal Returns `null` for an unknown job or join. */
+/** @internal Reads the child jobs of one `join` call. Returns `null` if the job or that call is unknown. */
 export type ReadChildren = (query: {
   from?: number;
   limit?: number;

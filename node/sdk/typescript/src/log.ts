@@ -7,7 +7,7 @@ export interface Logger {
   error?(text: string): void;
   /** Logs failed attempts, outages, and calls that are probably mistakes. */
   warn(text: string): void;
-  /** Logs that a worker has joined or stopped, or that a node was lost. */
+  /** Logs events such as a worker joining or stopping, or the loss of a node. */
   info(text: string): void;
 }
 

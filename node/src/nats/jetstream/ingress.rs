@@ -51,9 +51,9 @@ impl Ingress {
         self.publisher.session()
     }
 
-    /// Returns a receiver if the client has an unanswered request that can change which stream stores `subject`. The
-    /// receiver completes when that request is answered. The caller must await it before routing a message to
-    /// `subject`.
+    /// Returns a future that the caller must await before routing a message to `subject`, or `None` if there is nothing
+    /// to wait for. It completes when the client's pending request is answered, because that request can change which
+    /// stream stores `subject`.
     pub(in crate::nats) fn pending_routing_change(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
         self.routing.take_if(|_| !subject.starts_with("$JS.API."))
     }
@@ -126,9 +126,10 @@ impl Ingress {
         self.submit().await;
     }
 
-    /// Waits until this node has applied every stream creation from before the last read of the client's socket. A
-    /// stream could have been created through another node. Without this wait, the first message to that stream could
-    /// fail with "no responders". The wait has a short timeout, because core NATS must work without a leader.
+    /// Waits until this node knows every stream that existed when the client's socket was last read.
+    ///
+    /// The client may just have created a stream through another node. Without this wait, the first message to that
+    /// stream could fail with "no responders". The timeout is short, because core NATS must work without a leader.
     pub(in crate::nats) async fn catch_up(&mut self) {
         if std::mem::replace(&mut self.has_caught_up, true) {
             return;

@@ -192,8 +192,9 @@ impl State {
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
-    /// Returns the `(placeholder record, id scope)` that the dedup window uses to remember that the message `id` was
-    /// cancelled. The placeholder's id contains a space, so it cannot collide with a message id.
+    /// Returns the key under which the dedup window remembers that the message `id` was cancelled: a placeholder
+    /// record, and the topic's scope for ids. The placeholder's id contains a space, so it cannot collide with a
+    /// message id.
     fn cancellation_dedup_key(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),

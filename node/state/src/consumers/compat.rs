@@ -14,8 +14,8 @@ use crate::{
 /// with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FormatRules {
-    /// In log format 2, this engine runs only NATS consumers. A consumer that is not replicated always stays in this
-    /// format.
+    /// Log format 2, in which this code runs only NATS consumers, and no groups. A consumer that is not replicated
+    /// keeps these rules even in a newer format.
     #[default]
     Format2,
     Format3,
@@ -60,14 +60,14 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether a draining member gets no further job, even after one of its jobs was returned unsent.
+    /// Whether a group member that has asked for no more jobs (is draining) never gets one, even if a job assigned to
+    /// it is returned before it was sent.
     pub(crate) fn has_permanent_drain(self) -> bool {
         self >= Self::Format4
     }
 
-    /// Whether dead letters are ignored after their consumer or topic was deleted. If so, a new consumer ignores the
-    /// dead letters of a deleted consumer with the same name, and a redrive ignores the dead letters of a deleted
-    /// topic.
+    /// Whether the dead letters left by a deleted consumer or topic are ignored. If so, a new consumer does not inherit
+    /// the letters of a deleted one with the same name, and the letters of a deleted topic are not retried.
     pub(crate) fn ignores_stale_dead_letters(self) -> bool {
         self >= Self::Format4
     }
@@ -77,14 +77,17 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether an entry's work budget is also charged for expensive filters, and for visits that find nothing.
+    /// Whether two more kinds of work count towards the limit on work per log entry: evaluating expensive filters, and
+    /// searching for deleted messages even where none is found.
     pub(crate) fn charges_all_work(self) -> bool {
         self >= Self::Format4
     }
 
-    /// Whether an isolated job (one that has crashed workers) gets its own timer when it loses its worker. The timer
-    /// makes the job stop counting as running at its deadline. Before log format 5 there is no timer, so the job can
-    /// count against `max_running` for ever if another isolated job is due earlier.
+    /// Whether a job that has crashed workers (an *isolated* job) gets its own timer when it loses its worker. At the
+    /// job's deadline, the timer stops counting it as running.
+    ///
+    /// Before log format 5 there is no such timer. If another isolated job is due earlier, the job can then count
+    /// against `max_running` for ever.
     pub(crate) fn times_out_isolated_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -95,14 +98,15 @@ impl FormatRules {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrderTakesRunningJob)
     }
 
-    /// Whether a holder (a group member or a pull) keeps its other jobs when one of its jobs times out or is cancelled.
+    /// Whether a worker (a group member or a pull request) keeps its other jobs when one of its jobs times out or is
+    /// cancelled.
     pub(crate) fn holder_keeps_other_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether a change to the settings of lane `a` applies at once to a leftover lane `a.b`. Such a lane remains when
-    /// the setting `lanes` is lowered, for example from 2 to 1. Before log format 5, `a.b` receives the new settings
-    /// only when a node restarts.
+    /// Whether new settings for the lane (sub-queue) `a` also apply at once to a leftover lane `a.b`. A lane is left
+    /// over when the setting `lanes` is lowered, for example from 2 to 1. Before log format 5, `a.b` gets the new
+    /// settings only when a node restarts.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
@@ -123,25 +127,27 @@ impl FormatRules {
         self >= Self::Format5
     }
 
-    /// Whether a NATS consumer that stores dead letters keeps an exhausted message pending until its dead letter is
-    /// stored. Before log format 5, an unrelated deadline could make the consumer give up the message first.
+    /// Whether a NATS message that has used up its deliveries stays pending until its dead letter is stored. Applies
+    /// only to consumers that store dead letters. Before log format 5, an unrelated deadline could make the consumer
+    /// give up the message first.
     pub(crate) fn waits_for_dead_letter(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a worker can extend a cancelled job, which then keeps its key and its unique name while it runs.
+    /// Whether a worker can extend the deadline of a cancelled job. The job then keeps its key and its unique name
+    /// while it runs.
     pub(crate) fn extends_cancelled_jobs(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::CancelledJobNotExtended)
     }
 
-    /// Whether a job counts as running again if its worker extends it after a timeout.
+    /// Whether a job that has timed out counts as running again if its worker then extends the deadline.
     pub(crate) fn revives_late_jobs(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
     }
 
-    /// Whether the receipt of a redriven job stays valid when its first attempt is excused (not counted) because of a
-    /// full disk. Excusing the attempt resets the job to 0 attempts. Without this rule, the job then looks undelivered,
-    /// and its worker's answer is refused.
+    /// Whether a worker can still answer a job whose attempt count has gone back to 0. That happens to a dead job that
+    /// is retried, if its first new attempt is not counted because of a full disk. Without this rule, the job looks
+    /// undelivered, and the answer is refused.
     pub(crate) fn keeps_uncounted_attempt_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }

@@ -15,12 +15,11 @@ const GUARANTEED_PENDING: u64 = 1_000;
 /// The cluster's limit of retrying jobs. At the limit, the groups with the most retrying jobs stop delivering new jobs.
 /// At 1.5 times the limit, every group with at least [`GUARANTEED_PENDING`] retrying jobs also stops.
 const MAX_RETRYING: u64 = 2_000_000;
-/// Groups are ranked by their number of retrying jobs, with a histogram. This is the histogram's bucket width. A count
-/// is rounded down to a multiple of `BUCKET_WIDTH`. A count below `BUCKET_WIDTH` is rounded down to a power of two
-/// instead.
+/// The bucket width of the histogram that ranks groups by their number of retrying jobs. Numbers below `BUCKET_WIDTH`
+/// have finer buckets, one for each power of two.
 const BUCKET_WIDTH: u64 = 1_024;
-/// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
-/// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
+/// Limit on the total size of the error texts of pending jobs. At the limit, a new text is kept only if a dead letter
+/// needs it, or if its consumer's texts total less than `ASSURED_ERROR_BYTES`.
 const MAX_ERROR_BYTES: u64 = 16 << 20;
 const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
@@ -55,12 +54,13 @@ pub(crate) struct SharedCapacity {
     has_error_bytes: bool,
 }
 
-/// The effect of the shared limits on the lanes of one consumer.
+/// What the limits that all consumers share mean for one consumer's lanes (sub-queues).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LaneCapacity {
     /// Whether the consumer may deliver new jobs, as opposed to only retries.
     pub takes_new: bool,
-    /// The consumer's number of retrying jobs, if it has reached the limit `SharedCapacity::retrying`. `None` below that limit.
+    /// The number of the consumer's retrying jobs. `None` while that number is below the limit
+    /// `SharedCapacity::retrying`.
     pub crowding: Option<u64>,
 }
 
@@ -102,8 +102,8 @@ impl TotalLimitUsage {
 }
 
 impl SharedCapacity {
-    /// Returns how many more records a consumer can make pending, under both the shared limits and its own limit
-    /// `max_pending`. `load` is the consumer's current use of the shared limits.
+    /// Returns how many more new records a consumer may deliver. Two limits apply: the consumer's own `max_pending`,
+    /// and the limits that all consumers share. `load` is this consumer's current use of the shared limits.
     pub(crate) fn capacity_for_new_jobs(self, load: SharedLimitUsage, max_pending: u64) -> u64 {
         if load.retrying >= self.retrying {
             return 0;
@@ -112,8 +112,9 @@ impl SharedCapacity {
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Like [`Self::capacity_for_new_jobs`], for a consumer with lanes. If `spares_lanes` is set, the limit of retrying
-    /// jobs does not stop the whole consumer: lanes with few retrying jobs can still start new jobs.
+    /// Like [`Self::capacity_for_new_jobs`], for a consumer that is split into lanes (sub-queues). If `spares_lanes` is
+    /// set, reaching the limit on retrying jobs does not stop the whole consumer: lanes with few retrying jobs can
+    /// still start new jobs.
     pub(crate) fn capacity_for_lanes(self, load: SharedLimitUsage, max_pending: u64) -> LaneCapacity {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
         LaneCapacity {

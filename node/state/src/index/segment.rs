@@ -69,8 +69,8 @@ pub struct Position {
     pub note: EntryNote,
 }
 
-/// The newest index segment, which still grows. Each [`crate::Topic`] keeps its own rows of the table `runs` until the
-/// segment is sealed.
+/// The newest index segment, which still grows in memory. Its table `runs`, which maps offsets to log entries, is not
+/// stored here: each [`crate::Topic`] keeps its own rows until the segment is complete.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GrowingSegment {
     pub first_index: u64,
@@ -79,8 +79,8 @@ pub(crate) struct GrowingSegment {
     /// The part of `bytes` that counts towards the cluster's `retention` limit: the bytes of topics without settings of
     /// their own.
     pub retained_bytes: u64,
-    /// The position of cleaning when this segment began. It is the index of the first log entry whose live records
-    /// cleaning had not copied yet.
+    /// How far log cleaning had got when this segment began: the index of the first log entry whose still-needed
+    /// records were not yet copied.
     pub uncleaned: u64,
     /// Whether the newest entry is a *seal* entry. The leader appends a seal entry to end the segment before it is
     /// full.

@@ -1,9 +1,12 @@
-//! Stores the joins of all jobs. A *join* lists the children of a parent job, and how each child has ended. A *task* is
+//! Stores which child jobs each parent job has, and how each child has ended. One such list is a *join*. A *task* is
 //! work on a join's children that can span several log entries.
 //!
-//! A join keeps its own copy of each child's state, because a child's card can be purged while the parent sleeps. A
-//! join is stored outside the parent's card, so when a child ends, only one small page and the counts change. The rules
-//! are in `apply/jobs/children.rs`.
+//! A join keeps its own copy of each child's state, because the child itself can be purged while the parent sleeps.
+//!
+//! A join is stored apart from the parent job, in small pages. So when a child ends, only one page and the counts
+//! change.
+//!
+//! The rules are in `apply/jobs/children.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,18 +30,18 @@ use crate::{
 
 const CHILDREN_PER_PAGE: u64 = 256;
 
-/// The children of all joins, in pages. The key is `(join id, page number)`.
+/// The child jobs of all parents, in pages. The key is `(join id, page number)`; a join is one list of children.
 pub(super) type Pages = Journaled<(u64, u64), Arc<Vec<Child>>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Join {
-    /// The parent job: `(number of its queue's register, offset)`. Meaningless in [`ParentPhase::Removed`].
+    /// The parent job: `(number of its queue, offset)`. Meaningless in [`ParentPhase::Removed`].
     pub parent: (u64, u64),
     pub phase: ParentPhase,
     pub counts: ChildCounts,
     /// Whether all children are stored. A parent can send its list of children in several pieces.
     pub is_listed: bool,
-    /// Whether the parent's handler has continued past the join.
+    /// Whether the parent job's handler has continued past its `join` call for these child jobs.
     pub is_complete: bool,
     /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
@@ -49,18 +52,18 @@ pub(crate) struct Join {
 /// The fields of a join that are stored only from log format 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JoinOutcome {
-    /// The cluster time of the most recent end of a child.
+    /// The cluster time at which a child job last ended.
     pub date_ms: Option<u64>,
-    /// Whether the parent's last attempt failed because of this join's children. When the parent is retried, the flag
-    /// stays set until the parent has sent its list of children again.
+    /// Whether the parent job's last attempt failed because of these child jobs. After a retry, the flag stays set
+    /// until the parent has sent its list of children again.
     pub is_blamed: bool,
-    /// Set when the parent is retried, if this join is already complete and did not cause the parent's failure. If this
-    /// join causes a later attempt to fail, the flag lets the join reopen at once. Its children without results are
-    /// then stored again.
+    /// Whether the parent job was retried for a failure unrelated to these child jobs, after it had already received
+    /// their outcomes. If they cause a later attempt to fail, the children without a result are then rerun at once,
+    /// without a further retry.
     pub is_retry_due: bool,
 }
 
-/// The state of a join's parent.
+/// The state of a job that has child jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ParentPhase {
     /// The parent can still run: it has not ended, or it is dead and can be retried.
@@ -70,11 +73,11 @@ pub(crate) enum ParentPhase {
     Removed,
 }
 
-/// Background work on a join, which may span several log entries.
+/// Background work for a parent job that has child jobs. It can span several log entries.
 ///
-/// When the parent ends or is retried, the task updates each child. `next` is the position of the next child to
-/// update. After the last child, the task removes the join if the parent is gone. Otherwise it wakes the parent if all
-/// children have ended.
+/// When the parent ends or is retried, this task updates the children one by one; `next` is the position of the next
+/// one. Afterwards, if the parent is gone, the task removes the list of children. If the parent still exists and all
+/// children have ended, the task wakes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JoinTask {
     pub next: u64,
@@ -83,8 +86,8 @@ pub(crate) struct JoinTask {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// The register number of the child's queue. A later queue can reuse this number. So before treating a card as the
-    /// child's card, check that it links to this join.
+    /// The number that identifies the child's queue. A later queue can reuse it, so the job found by this number and
+    /// `offset` might be another job. Check that its parent link points back here.
     pub number: u64,
     pub offset: u64,
     /// A hash of the child's message, see [`crate::fingerprint`].
@@ -120,7 +123,7 @@ impl Wire for Child {
     }
 }
 
-/// A flag in the byte of a join's phase, set if an [`JoinOutcome`] follows the other fields.
+/// A flag in the byte that encodes the `ParentPhase`. It is set if a [`JoinOutcome`] follows the other fields.
 const HAS_OUTCOME: u8 = 128;
 
 impl Wire for Join {
@@ -169,15 +172,15 @@ impl Wire for Join {
 pub(crate) struct Joins {
     pub(super) all: Journaled<u64, Join>,
     pub(super) pages: Pages,
-    /// `(due time, join id)` for each join that has a task.
+    /// `(due time, join id)` for each join (list of child jobs) that has background work to do.
     tasks: BTreeSet<(u64, u64)>,
     children: u64,
     open_children: u64,
     keyed: KeyedChildCounts,
 }
 
-/// Counts, by register number, the children in each queue whose cards are kept for their parent. Children with
-/// `is_keyless` set do not count.
+/// For each queue, by its number: how many of its jobs are children whose stored state is kept for their parent job.
+/// Children that are known to have no key do not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyedChildCounts(BTreeMap<u64, usize>);
 
@@ -215,13 +218,14 @@ fn place_in_page(position: u64) -> usize {
 }
 
 impl Child {
-    /// A wildcard value of `print` that matches every child. It is used when a queue is restored under another name.
-    /// The original fingerprints include the old queue name, so they would no longer match.
+    /// A child job's fingerprint (`print`) that matches any child. It replaces the real fingerprints when a queue is
+    /// restored under another name, because those include the old name and would no longer match.
     pub(crate) const ANY_FINGERPRINT: u32 = 0;
 }
 
 impl JoinTask {
-    /// The `due_ms` of a restored task that must not run until the groups have been restored too.
+    /// The `due_ms` that holds back background work on restored child jobs, until the consumer groups have been
+    /// restored too.
     pub(crate) const HELD_DUE_MS: u64 = u64::MAX;
 }
 
@@ -242,25 +246,26 @@ impl Join {
             && self.task.is_none_or(|task| task.next >= self.counts.total)
     }
 
-    /// Returns whether the parent has received the children's outcomes. The join then ignores later retries of a child.
+    /// Returns whether the parent job has received the outcomes of its child jobs. From then on, retrying a child does
+    /// not change those outcomes.
     pub(crate) fn is_final(&self) -> bool {
         self.is_complete && !self.is_detached
     }
 
-    /// Returns whether the children without a result will be stored again, and so rerun, when the parent next sends its
-    /// list of children. True after the parent has failed because of this join and was retried.
+    /// Returns whether the child jobs without a result will be rerun when the parent job next sends its list of
+    /// children. True after the parent has failed because of these children and was retried.
     pub(crate) fn stores_children_again(&self) -> bool {
         self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }
 
-    /// Returns whether the children's cards must be kept. They are kept while the parent can still run, unless the join
-    /// is detached.
+    /// Returns whether the stored state of the child jobs must be kept. It is needed while the parent job can still
+    /// run, unless the parent does not wait for its children.
     pub(crate) fn keeps_children(&self) -> bool {
         self.phase == ParentPhase::Open && !self.is_detached
     }
 
-    /// Schedules a task that visits no child, and only wakes the parent or removes the join. Does nothing if a task
-    /// exists.
+    /// Schedules the last step of this wait for child jobs: waking the parent job, or removing the wait. The step does
+    /// not touch any child. Does nothing if a step is already scheduled.
     pub(crate) fn schedule_final_task(&mut self) {
         self.task.get_or_insert(JoinTask {
             next: self.counts.total,
@@ -309,13 +314,14 @@ impl Joins {
         self.open_children
     }
 
-    /// Returns whether the queue with the register `number` contains a child of an open or dead parent. Children with
-    /// `is_keyless` set do not count.
+    /// Returns whether the queue `number` contains a child job whose parent is unfinished or dead. Children that are
+    /// known to have no key do not count.
     pub(crate) fn has_keyed_children(&self, number: u64) -> bool {
         self.keyed.0.contains_key(&number)
     }
 
-    /// Returns `(due time, join id)` of the earliest task.
+    /// Returns `(due time, join id)` of the earliest background work on a join, which is a parent job's list of
+    /// children.
     pub(crate) fn first_task(&self) -> Option<(u64, u64)> {
         self.tasks
             .first()
@@ -333,7 +339,7 @@ impl Joins {
         )
     }
 
-    /// Adds a join that has no children yet.
+    /// Adds an empty list of child jobs (a join).
     pub(crate) fn insert(&mut self, id: u64, join: Join) {
         self.update_indexes(id, Join::default(), join);
         self.all.insert(id, join);
@@ -348,7 +354,7 @@ impl Joins {
         }
     }
 
-    /// Appends a child to a join.
+    /// Adds a child job to the join `id`. A join is the list of child jobs that a parent job has started.
     pub(crate) fn push(&mut self, id: u64, child: Child) {
         if self.all[&id].keeps_children() {
             self.keyed.count_children(&[child], true);
@@ -368,8 +374,8 @@ impl Joins {
         });
     }
 
-    /// Replaces the child at `link` with the open job `child`. Call it only before the parent has received the
-    /// children's outcomes.
+    /// Replaces the child job at `link` with `child`, a job that has not ended. Call it only before the parent has
+    /// received the children's outcomes.
     pub(crate) fn replace(&mut self, link: ParentLink, child: Child) {
         self.record_child_end(link, None);
         let old = self
@@ -383,10 +389,11 @@ impl Joins {
         }
     }
 
-    /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
+    /// Records a child job's final state in its parent's list of children. An `end` of `None` marks the child as
+    /// unfinished again.
     pub(crate) fn record_child_end(&mut self, link: ParentLink, end: Option<JobState>) {
-        // Ignore the end if the join is gone or final. Also ignore a position beyond the join's last child: an aborted
-        // restore can leave a join without some of its children.
+        // Ignore the child's outcome if its list is gone, or if the parent has already received the outcomes. Also
+        // ignore a position beyond the last child: an aborted restore can leave the list incomplete.
         if self
             .get(link.join)
             .is_none_or(|join| join.is_final() || link.position >= join.counts.total)
@@ -410,8 +417,8 @@ impl Joins {
         }
     }
 
-    /// Sets the phase of the join `id`, after the state of its parent job has changed. Schedules a task if the children
-    /// must be updated or the join must be removed.
+    /// Records that a parent job's state has changed to `phase`. `id` identifies its list of child jobs. Schedules
+    /// background work if the children must be updated or the list must be removed.
     pub(crate) fn record_parent_phase(&mut self, id: u64, phase: ParentPhase) {
         self.edit(id, |join| {
             let retries = phase == ParentPhase::Open && !join.is_complete && join.counts.dead > 0;
@@ -443,7 +450,8 @@ impl Joins {
         64 * self.all.len() as u64 + 16 * self.children
     }
 
-    /// Returns whether each join's counts agree with its children, and every page belongs to an existing join.
+    /// Checks the stored lists of child jobs (joins). Returns whether the counts of each list match its children, and
+    /// every page of children belongs to an existing list.
     pub(super) fn are_counts_consistent(&self) -> bool {
         self.pages.keys().all(|(id, _)| self.all.contains_key(id))
             && self.iter().all(|(id, join)| {

@@ -1,12 +1,13 @@
 //! The offsets of a topic, as consumer groups see them before log format 3.
 //!
-//! When records are deleted from the middle of a topic, they leave a *gap*. A group skips gaps silently, and gaps do
-//! not count towards `GROUP_WINDOW`.
+//! Deleting records from the middle of a topic leaves a *gap*. A group skips gaps silently, and gaps do not count
+//! towards `GROUP_WINDOW`.
 //!
-//! Records deleted from the topic's start do not form a gap, because the members must be notified of that loss. Their
-//! offsets count as stored until the leader makes the group skip them. So in a topic without gaps, no decision depends
-//! on the topic's start offset. This keeps the nodes in agreement in log format 1, where the start offset can differ
-//! between nodes.
+//! Deleting records from the topic's start leaves no gap, because the group's members must be told of that loss. Those
+//! offsets count as stored until the leader makes the group skip them.
+//!
+//! So in a topic without gaps, no decision depends on the topic's start offset. That matters in log format 1, where the
+//! start offset can differ between nodes, but their decisions must not.
 
 use super::GROUP_WINDOW;
 use crate::{Topic, Topics};

@@ -12,7 +12,8 @@ use super::{KeyOffsets, Row, RowTable, priorities::ByPriority};
 /// The index is split into this many hash tables, to keep each rehash short.
 const TABLE_COUNT: usize = 32;
 
-/// Maps each lane to the offsets of its rows. There is one index for each value of `parts` in use.
+/// Maps each lane to the offsets of its rows. A lane is the set of keys that share their first `parts` dot-separated
+/// parts. Each value of `parts` in use has its own index.
 #[derive(Clone, Debug)]
 pub(super) struct LaneIndex {
     parts: u64,
@@ -78,8 +79,9 @@ impl RowTable {
         self.lanes.iter().find(|index| index.parts == parts)
     }
 
-    /// Adds the rows below the offset `end` to the lane index for `parts`, and creates that index if needed. Afterwards
-    /// the caller must not add rows below `end`, because the index would miss them.
+    /// Extends the index of lanes (key prefixes with `parts` parts) to all rows below the offset `end`. Creates the
+    /// index if needed. Afterwards the caller must not add rows below `end` to the table, because the index would miss
+    /// them.
     pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
         let mut all = std::mem::take(&mut self.lanes);
         let index = match all.iter().position(|index| index.parts == parts) {
@@ -106,8 +108,8 @@ impl RowTable {
         }
     }
 
-    /// Removes the lane indexes that no group needs. Returns them inside an otherwise empty table, so that another
-    /// thread can free their memory.
+    /// Removes the indexes of lanes (key prefixes) that no consumer group needs. Returns them inside an otherwise empty
+    /// table, so that another thread can free their memory.
     pub(crate) fn drop_lanes(&mut self, is_needed: impl Fn(u64) -> bool) -> Option<Self> {
         let lanes: Vec<_> = self
             .lanes
@@ -119,7 +121,8 @@ impl RowTable {
         })
     }
 
-    /// Returns `(parts, lane, offsets)` for every indexed lane, sorted, for the consistency check.
+    /// Lists the contents of the lane indexes, sorted, for the consistency check. A lane is a key prefix with `parts`
+    /// dot-separated parts. Each item is `(parts, lane, offsets)`.
     pub(super) fn all_lanes(&self) -> Vec<(u64, &str, Vec<u64>)> {
         let lanes = self.lanes.iter().flat_map(|index| {
             let lanes = index.tables.iter().flatten();

@@ -7,9 +7,8 @@ fn saved_state_from(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
     SavedState::new(decoded.checkpoint, decoded.deltas, purpose).unwrap()
 }
 
-/// A cut replaces the oldest index files with a snapshot. The next file is a patch that was computed against those
-/// deleted files. So each patch must apply both to the state read from the earlier files and to the state read from a
-/// snapshot.
+/// Each index file is a patch on the state that the earlier files describe. Retention can replace those earlier files
+/// with a snapshot. So each patch must apply to the snapshot as well as to the files.
 #[test]
 fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
     for seed in 0..4 {

@@ -30,7 +30,7 @@ pub(super) struct LoginPage<'a> {
     pub(super) role: Option<UserRole>,
     /// Why the request was refused.
     pub(super) problem: Option<&'a str>,
-    /// The path to open after the login, without the prefix.
+    /// The path to open after the login, without the gateway's path prefix.
     pub(super) next: &'a str,
 }
 

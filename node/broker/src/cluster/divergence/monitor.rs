@@ -222,7 +222,7 @@ struct ComparedEntry {
 
 struct ComparisonResult {
     committed: Option<LogId>,
-    /// The result for each entry that could be compared. An entry is left out if either node lacks its mark.
+    /// The result for each entry that could be compared. An entry is left out if either node no longer has its hash.
     compared: Vec<ComparedEntry>,
     /// Whether a match at a compared entry proves that all earlier entries match too. True if both nodes' running
     /// hashes start at the same entry.
@@ -277,8 +277,8 @@ async fn request_marks(
     }
 }
 
-/// Asks the member `id` for the mark of its committed entry `at`. Returns `None` if it does not answer or no longer has
-/// the mark.
+/// Asks the member `id` for the hashes of its log at the committed entry `at`. Returns `None` if it does not answer or
+/// no longer has them.
 pub(super) async fn fetch_mark(replica: &Replica, id: RaftId, at: LogId) -> Option<Mark> {
     let member = replica.raft.state(|state| state.member(id).cloned())?;
     let link = replica.links.link_to(&member);
@@ -289,7 +289,8 @@ pub(super) async fn fetch_mark(replica: &Replica, id: RaftId, at: LogId) -> Opti
     complete.next().map(from_message)
 }
 
-/// Decides whether this node stays in service, each time the comparisons change. Never returns.
+/// Decides whether this node may keep serving clients. Decides again whenever comparing its log with another member's
+/// gives a new result. Never returns.
 async fn watch_verdict(replica: &Replica) {
     let histories = &replica.histories;
     let mut compared = histories.compared.subscribe();
@@ -320,8 +321,7 @@ async fn watch_verdict(replica: &Replica) {
     }
 }
 
-/// Puts this node in or out of service, and logs why. The node is out of service if `standing` is `Outvoted` or
-/// `Undecided`.
+/// Decides whether this node may serve clients, and logs why. It may not if `standing` is `Outvoted` or `Undecided`.
 async fn apply_verdict(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {

@@ -85,9 +85,8 @@ pub(crate) enum Refusal {
     Unsafe(String),
 }
 
-/// Returns the next step of `change`. `is_begun` is true if the leader has already accepted the change. In that case it
-/// is no error if the member to remove is gone, or if the new member has joined, because an earlier step can have done
-/// that.
+/// Returns the next step of `change`. `is_begun` is true if the leader has already accepted the change. An earlier step
+/// may then have removed the old member or added the new one, so neither is an error.
 pub(crate) fn next_step(
     change: &Change,
     is_begun: bool,

@@ -21,8 +21,10 @@ use crate::{
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-/// Filters the engine's appends: drops each commit notice that a later append makes redundant (see [`CommitNotices`]).
-/// The engine matches answers by log id, so a dropped notice needs no answer.
+/// Drops redundant requests from the Raft engine's stream of appends. An append that only announces the commit index is
+/// redundant if another append follows it closely, see [`CommitNotices`].
+///
+/// The engine matches answers by log id, so it does not miss the answer to a dropped request.
 pub(super) fn without_replaced_notices(
     mut appends: impl Stream<Item = Append> + Unpin,
 ) -> impl Stream<Item = Append> {

@@ -31,9 +31,9 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
-        // The client nats.py turns `allow_msg_ttl` on for every key-value bucket. That setting would switch the log to
-        // a newer format, and make a downgrade impossible. So while the cluster keeps an older log format, turn the
-        // setting off unless the bucket uses delete markers.
+        // Keep a downgrade possible. The client nats.py turns `allow_msg_ttl` on for every key-value bucket, which
+        // would switch the log to a newer format. So while the cluster keeps an older format, allow the setting only
+        // for a bucket that uses delete markers.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
         }

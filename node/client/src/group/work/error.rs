@@ -12,8 +12,8 @@ pub enum WorkError {
     /// The receipt is no longer valid. The text says why.
     #[error("the receipt has expired: {0}")]
     ReceiptExpired(String),
-    /// The job was cancelled, so the worker's answer does not change the job's outcome. The answer has still released
-    /// the job's key. An extension of the deadline does not release the key.
+    /// The job was cancelled, so the worker's answer does not change its outcome. The answer still frees the job's key
+    /// for the next job, unless it only extends the deadline.
     #[error("the job was cancelled")]
     Cancelled,
     /// The group does not exist, or was deleted.
@@ -29,7 +29,8 @@ pub enum WorkError {
     /// The cluster has refused the request for this reason, which the text explains.
     #[error("{1}")]
     Refused(WorkRefusal, String),
-    /// A message of a finish or a step was refused, or is a duplicate. The receipt stays valid.
+    /// A message that was to be stored together with the job's completion or with a step was refused, or is a
+    /// duplicate. The receipt stays valid.
     #[error(transparent)]
     Message(#[from] BatchError),
     /// The request is invalid, or access was denied.
@@ -56,9 +57,11 @@ impl WorkError {
             .unwrap_or(self)
     }
 
-    /// Converts the error of a refused finish, after the client has tried and failed to fix the cause, for example by
-    /// declaring a missing queue. An outage becomes `Unavailable` rather than `Message`. A `Message` error can use up
-    /// one of the job's attempts, and an outage must not use up an attempt.
+    /// Converts the error of a job completion that the cluster refused. Used after the client has failed to fix the
+    /// cause, for example by declaring a missing queue.
+    ///
+    /// An outage becomes `Unavailable` rather than `Message`, because a `Message` error can use up one of the job's
+    /// attempts.
     pub(super) fn from_failed_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),

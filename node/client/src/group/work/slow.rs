@@ -1,6 +1,8 @@
-//! Requests that can take a long time: pulls, redrives and drops. Each uses its own connection. The client splits each
-//! into short requests of about a second, so that it notices a silent node. A shared connection detects a silent node
-//! by itself, so a pull on a shared connection can use longer requests.
+//! Requests that can take a long time: pulling jobs, and retrying or dropping dead letters.
+//!
+//! Each runs on a connection of its own. The client splits it into requests of about a second, in order to notice a
+//! silent node. A pull can also run on a shared connection. Its requests can then be longer, because that connection
+//! detects a silent node by itself.
 
 use std::{pin::pin, sync::Mutex, time::Duration};
 
@@ -52,9 +54,9 @@ impl Group {
                 None
             });
             let wait = left();
-            // This pull holds `turn`, a permit from `pull_turns`, and other pulls might be waiting for it. So release
-            // it soon. On a shared connection, the first request returns without waiting for jobs, and the permit is
-            // released after it. A pull with its own connection releases the permit at once.
+            // Release the permit `turn` soon, because other pulls might be waiting for it. On a shared connection, it
+            // is released after the first request, so that request must not wait for jobs. On a connection of its own,
+            // the pull releases it at once.
             let asked = |is_shared| {
                 if is_shared {
                     Duration::ZERO
@@ -128,14 +130,14 @@ impl Group {
         self.redrive_or_drop(true, letters, 0..u64::MAX).await
     }
 
-    /// Marks dead letters as handled, like [`Self::redrive`], but does not deliver them again. Releases the keys that
-    /// these dead letters have parked (blocked).
+    /// Marks dead letters as handled without delivering them again, unlike [`Self::redrive`]. If one of them was
+    /// blocking later jobs with the same key, those jobs can now run.
     pub async fn drop_dead_letters(&self, letters: Letters) -> Result<Settled, WorkError> {
         self.redrive_or_drop(false, letters, 0..u64::MAX).await
     }
 
-    /// Releases the parked (blocked) keys whose dead letters have been deleted. Dropping [`Letters::All`] also releases
-    /// these keys.
+    /// Unblocks the keys that are blocked (parked) by a dead letter which has since been deleted. Dropping
+    /// [`Letters::All`] also unblocks them.
     pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
         self.redrive_or_drop(false, Letters::All, 1..1).await
     }
@@ -259,8 +261,9 @@ impl Group {
 
     /// Sends a command. Returns the records of the answer, and its last line.
     ///
-    /// Fails when `give_up` completes, unless the answer has already begun to arrive. The rest of the answer might only
-    /// be waiting for the memory meter, and giving up would use up a delivery attempt of each record in it.
+    /// Fails if `give_up` completes before the answer begins to arrive. After that, `give_up` is ignored: the answer
+    /// might only be held up by this client's memory limit, and dropping it would cost each of its records a delivery
+    /// attempt.
     async fn exchange(
         &self,
         wire: &mut Wire,
@@ -286,8 +289,8 @@ impl Group {
             (self.client.inner.dialer.lost).mark_lost_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
-            // Skip the reply to the worker's name. An older node refuses the name, which is harmless. If the name was
-            // refused for any other reason, the following command fails for the same reason.
+            // Skip the reply to the command that announced the worker's name, even if it is a refusal. An older node
+            // refuses that command, which is harmless. Any other cause of a refusal also makes the next command fail.
             if std::mem::take(&mut introduces) {
                 wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;

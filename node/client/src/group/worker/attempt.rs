@@ -25,7 +25,8 @@ const ANSWER_PAUSE: Duration = Duration::from_millis(500);
 /// If the cluster has no space for a job's messages, the worker waits for a while. If there is still no space, the job
 /// runs again after this delay.
 const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
-/// Like `NO_ROOM_DELAY`, for a message that exceeds the cluster's size limit. Only an operator can raise that limit.
+/// The delay before a job runs again, if one of its messages exceeds the cluster's size limit. It is long because only
+/// an operator can raise that limit.
 const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
 /// How long the loop waits for an aborted handler to end. Only a handler that blocks its thread takes longer.
 const HANDLER_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,8 +41,8 @@ enum AttemptEnd {
 }
 
 impl Worker {
-    /// Runs one job. `arrived` is when the job was received. `pause` is how long the job might have sat unread before
-    /// that.
+    /// Runs one job. `arrived` is when the worker read the job. `pause` is how long the job might have been waiting to
+    /// be read.
     pub(super) async fn run_job<R, F>(
         &self,
         handler: &impl Fn(RecordDetails) -> F,
@@ -85,7 +86,7 @@ impl Worker {
         let release = || self.retry_answer(|| self.group.nack(receipt, None, None));
         let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
             AttemptEnd::Over(answered, result) if answered == *receipt => result,
-            // The job was redelivered to this lease at the last moment, so the answer used an outdated receipt. Nack
+            // The job was redelivered to this worker at the last moment, so the answer used an outdated receipt. Nack
             // the new delivery, so that the group does not wait for its deadline.
             AttemptEnd::Over(..) => release().await,
             AttemptEnd::Failed(error) => {
@@ -183,8 +184,9 @@ impl Worker {
         }
     }
 
-    /// Sends an answer. If the node extends this worker's deadlines (`hold`), keeps retrying throughout an outage. If
-    /// the worker gave up, the node would keep extending the job's deadline until `max_run` has passed.
+    /// Sends a job's answer, with retries. If the node extends deadlines on this worker's behalf (`hold`), the retries
+    /// continue throughout an outage. Giving up would leave the job stuck, because the node would keep extending its
+    /// deadline until `max_run` has passed.
     async fn retry_answer<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
     where
         F: Future<Output = Result<(), WorkError>>,

@@ -15,8 +15,8 @@ use crate::{
     },
 };
 
-/// The description in the placeholder settings of a pinned dead-letter topic. This text distinguishes the placeholder
-/// from settings that a user has made.
+/// The description in the placeholder settings that protect a dead-letter topic from the cluster's retention. This text
+/// distinguishes them from settings that a user has made.
 const PINNED_DESCRIPTION: &str = "kept while redriven or parked records need these dead letters";
 
 fn pinned_settings() -> TopicPolicy {
@@ -25,8 +25,8 @@ fn pinned_settings() -> TopicPolicy {
     pinned
 }
 
-/// Returns whether `settings` are the placeholder settings of a pinned dead-letter topic, rather than settings that a
-/// user chose.
+/// Returns whether `settings` are only a placeholder that no user chose. The placeholder *pins* a dead-letter topic: it
+/// keeps the topic's dead letters while other records need them.
 pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
     settings.description == PINNED_DESCRIPTION && *settings == pinned_settings()
 }
@@ -41,8 +41,8 @@ impl Consumers {
     ) -> Option<T> {
         let name = key.dead_topic();
         let dead = env.topics.get(&name);
-        // At the end of the entry, check again whether the dead-letter topic must be pinned. A pin is stored in the
-        // topic's settings, so it is lost if the topic was deleted.
+        // After this log entry, check again whether the dead-letter topic must be protected from retention. The
+        // protection is stored in the topic's settings, so it is lost if the topic was deleted.
         self.summary.changed_pins.insert(name.into());
         self.edit_and_dispatch(key, env, |consumer, context| change(consumer, dead, context))
     }
@@ -68,8 +68,9 @@ impl Consumers {
         });
     }
 
-    /// Exempts dead-letter topics from the cluster's retention for as long as pending jobs need their letters. A topic
-    /// that already has its own settings is left unchanged. `expired` is the entry that retention has reached.
+    /// Protects dead-letter topics from the cluster's retention while pending jobs need their letters, and ends the
+    /// protection afterwards. Skips topics with settings of their own. `expired` is the log entry up to which retention
+    /// has deleted.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.changed_pins) {
             let Some(topic) = topics.existing(&name) else {

@@ -1,10 +1,11 @@
-//! Decides when a record needs a dead letter, and redrives or drops dead letters.
+//! Decides when a failed record is copied to the dead-letter topic. Also retries (*redrives*) or drops those copies,
+//! the *dead letters*.
 //!
 //! The state stores no message bodies. So when a record has used up its attempts, the leader reads the record and
 //! publishes a copy. Applying that copy both stores the dead letter and ends the original job.
 //!
-//! A redrive deletes nothing. It *marks* the dead letter as handled, and makes the original record's offset pending
-//! again. If the original record is deleted, the dead letter is delivered instead.
+//! A redrive deletes nothing. It *marks* the dead letter as handled, and delivers the original record again. If the
+//! original has been deleted, the dead letter is delivered instead.
 
 use std::sync::Arc;
 
@@ -79,8 +80,9 @@ impl Consumer {
         self.apply_transition(offset, Transition::Dead { letter, parks }, context);
     }
 
-    /// Catches up with changes to the dead-letter topic `dead`: forgets the "redriven" and "dropped" marks of deleted
-    /// letters. If the topic was deleted and created again, also forgets all offsets that refer to the old topic.
+    /// Forgets what is stale after a change to the dead-letter topic `dead`. For each deleted letter, forgets whether
+    /// it was retried or dropped. If the topic was deleted and created again, also forgets all offsets in the old
+    /// topic.
     fn sync_with_dead_topic(&mut self, dead: &Topic) {
         if self.marks.sync_with_topic(dead) {
             self.clear_dead_letter_offsets();
@@ -90,8 +92,8 @@ impl Consumer {
         }
     }
 
-    /// Redrives `letters`, or drops them if `redrives` is false. Skips the letters that were already redriven or
-    /// dropped.
+    /// Retries the jobs of the dead `letters`, or drops the letters if `redrives` is false. Skips letters that were
+    /// already retried or dropped.
     pub(crate) fn redrive_or_drop(
         &mut self,
         letters: &[Letter],
@@ -105,8 +107,8 @@ impl Consumer {
         if self.marks.is_full() {
             return WorkOutcome::TooManyMarks;
         }
-        // Skip a letter if its original offset is beyond the topic's end. This happens if the topic was deleted and
-        // created again, starting at offset 1, after the node checked the request.
+        // Skip a dead letter whose original offset is beyond the topic's end. Such a letter belongs to an older topic
+        // of the same name: after the node checked the request, the topic was deleted and created again.
         let is_checked = redrives && self.format_rules.ignores_stale_dead_letters();
         let end = if is_checked {
             context.source.topic.high_watermark
@@ -137,8 +139,8 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
-    /// Redrives or drops one dead letter. Returns `Some(false)` if there was nothing to do, and `None` if the consumer
-    /// has too many pending jobs for a redrive.
+    /// Retries the job of one dead letter, or drops the letter. Returns `Some(false)` if there was nothing to do, and
+    /// `None` if the consumer has too many pending jobs to take a retry.
     fn redrive_or_drop_letter(
         &mut self,
         Letter { dead_offset, offset }: Letter,
@@ -185,8 +187,8 @@ impl Consumer {
         self.shared_limit_usage().pending >= self.definition.max_pending
     }
 
-    /// Returns whether a redrive must make the job at `offset` pending. Returns false if the job is already pending, or
-    /// if a backward seek has put the job into the backlog again.
+    /// Returns whether retrying a dead letter has to schedule the job at `offset` for delivery. It does not if the job
+    /// is already pending, or if the consumer was moved back and will reach the job again anyway.
     fn needs_redrive(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let is_ahead = offset >= self.backlog.stored_position() && source.topic.record_size(offset).is_some();
         offset > 0
@@ -195,8 +197,8 @@ impl Consumer {
             && !self.pending().contains_key(&offset)
     }
 
-    /// Prepares a seek to the offset `next`: marks as handled the dead letter of each job that the seek will run again.
-    /// Without the mark, such a job would count as both dead and waiting.
+    /// Call this before moving the consumer to the offset `next`. The move runs some dead jobs again, so this marks
+    /// their dead letters as handled. Otherwise such a job would count as both dead and waiting.
     pub(super) fn mark_letters_before_seek(&mut self, next: u64, source: RecordSource<'_>) {
         let Some(ledger) = &mut self.ledger else { return };
         let letters = ledger

@@ -1,4 +1,5 @@
-//! Sends the messages of a round to the waiting pulls. Each message tells the client how many messages remain after it.
+//! Sends a NATS consumer's next messages to the waiting pull requests. Each message tells the client how many messages
+//! remain after it.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::{
 /// How long an expensive count of the remaining messages is cached.
 const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Builds the offers for the waiting pulls, by pairing each planned, uncommitted grant with its record. `remaining` is
-/// the number of messages after the last grant.
+/// Builds the messages to offer to waiting pull requests, by pairing each of the `grants` with its record. A grant is a
+/// delivery that is planned but not yet committed. `remaining` is the number of messages after the last grant.
 pub(super) fn planned_offers<'a>(
     grants: &[DeliveryGrant],
     records: &'a Records,
@@ -48,7 +49,8 @@ impl NatsConsumer {
         else {
             return;
         };
-        // Renumber the deliveries, because messages that were deleted since the plan have left gaps.
+        // Renumber the deliveries. Messages that were deleted after the deliveries were planned have left gaps in the
+        // numbers.
         for (sequence, offer) in (consumer.progress.delivered.0 + 1..).zip(&mut offers) {
             offer.grant.sequence = sequence;
         }
@@ -67,8 +69,9 @@ impl NatsConsumer {
 }
 
 impl DeliveryDriver<'_> {
-    /// Sends the messages of a committed request to the pulls, and gives back any messages that no pull accepts.
-    /// `records` holds the records that are already loaded. This function loads the rest from the log.
+    /// Sends the messages that the cluster has committed for delivery to the waiting pull requests. Gives back any
+    /// message that no request accepts. `records` holds the records that are already loaded; the rest are read from the
+    /// log.
     pub(super) async fn send(
         &mut self,
         granted: Option<Granted>,
@@ -78,8 +81,8 @@ impl DeliveryDriver<'_> {
         else {
             return Ok(());
         };
-        // The local state is now recent enough to answer the first `added` pulls. They arrived before the delivery
-        // request was sent, and this node has just applied that request and everything committed before it.
+        // This node's state is now recent enough to answer the first `added` pull requests. They arrived before this
+        // node asked the leader for messages, and it has just applied that request and everything committed before it.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.load_and_count_remaining(&delivery, new, &mut records).await {
@@ -152,9 +155,8 @@ impl DeliveryDriver<'_> {
             newest_below,
             ..Selector::for_subjects(&served.key.topic, &definition.filters)
         };
-        // The cached count is only approximate. Use it only if it stays above 0 after subtracting `taken`, and at least
-        // one message is known to remain. Clients treat 0 as the end of the stream, so the count must be 0 exactly when
-        // no message remains.
+        // Clients treat a count of 0 as the end of the stream, so 0 must mean exactly that no message remains. The
+        // cached count is only approximate. So use it only if it stays above 0, and a message is known to remain.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

@@ -1,8 +1,8 @@
-//! The key locks for `order: key`, which make the jobs of a key run one at a time. An index quickly finds the unlocked
+//! Makes the jobs of a key run one at a time (`order: key`), with one lock per key. An index quickly finds the unlocked
 //! key with the oldest waiting record.
 //!
-//! Two terms: the *search* is the consumer's cursor in the topic, and a record is *passed* if that cursor skipped it
-//! because its key was locked. The rules are in `order.rs`.
+//! In this file, the *search* is the consumer's cursor, which moves through the topic looking for records to deliver. A
+//! record is *passed* if the cursor skipped it because its key was locked. The rules are in `order.rs`.
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -19,7 +19,8 @@ pub(super) type OffsetsByPriority = [u64; PRIORITIES.len()];
 pub(super) struct Lock {
     /// The key's undelivered records begin at this offset.
     pub from: u64,
-    /// Whether a pending job holds the lock. Otherwise the key is *ready*, and `from` is the offset of its next record.
+    /// Whether a pending job holds the key's lock. If not, the key is *ready*, and `from` is the offset of its next
+    /// record.
     pub is_taken: bool,
     /// Whether the consumer's cursor has skipped a record of this key because the key was locked. If so, `from` is the
     /// offset of the first skipped record.
@@ -27,16 +28,17 @@ pub(super) struct Lock {
     /// The number of this key's records that the consumer's cursor has skipped, as of the lock's last change. Always 0
     /// before log format 4.
     pub passed_count: u32,
-    /// The pending records that wait for the lock.
+    /// The pending records that wait for this key to be unlocked.
     pub queued: BTreeSet<u64>,
-    /// The start offset of the key's undelivered records, for each priority. A single offset is not enough, because
-    /// records after `from` with a higher priority can already be delivered. `None` means that every priority starts at
+    /// For each priority, the offset at which the key's undelivered records start. `from` alone is not enough, because
+    /// later records with a higher priority may already have been delivered. `None` means that every priority starts at
     /// `from`.
     pub starts: Option<Box<OffsetsByPriority>>,
 }
 
 impl Lock {
-    /// Returns the start offset of the key's undelivered records, for each priority. Valid only if `has_passed` is set.
+    /// Returns, for each priority, the offset at which the key's undelivered records start. Valid only if the consumer
+    /// has skipped a record of this key (`has_passed`).
     pub(super) fn starts(&self) -> OffsetsByPriority {
         self.starts.as_deref().copied().unwrap_or([self.from; _])
     }
@@ -133,12 +135,13 @@ impl Locks {
         self.by_key.get(&HashedKey::of(key))
     }
 
-    /// Returns the jobs that wait for the lock of `key`.
+    /// Returns the jobs that wait for `key` to be unlocked.
     pub(super) fn queue_of(&mut self, key: &str) -> Option<&mut BTreeSet<u64>> {
         Some(&mut self.by_key.get_mut(&HashedKey::of(key))?.queued)
     }
 
-    /// Returns the total number of skipped records: the sum of [`Lock::passed_count`] over all keys.
+    /// Returns how many records the consumer has skipped because their keys were locked: the sum of
+    /// [`Lock::passed_count`] over all keys.
     pub(super) fn total_skipped_records(&self) -> u64 {
         self.passed_sum
     }
@@ -167,9 +170,8 @@ impl Locks {
     }
 }
 
-/// The locked keys whose records a search has just skipped. They let the search jump over a long backlog. If these keys
-/// together have as many records in a range as the range has in total, every record in the range is locked, and the
-/// search can skip the whole range.
+/// Lets the search for deliverable records jump over a long backlog of locked keys. It holds the locked keys that the
+/// search has just skipped. If these keys account for every record in a range, the search can skip the whole range.
 #[derive(Default)]
 pub(super) struct SkippedKeys<'a> {
     keys: BTreeSet<&'a str>,
@@ -177,11 +179,11 @@ pub(super) struct SkippedKeys<'a> {
 }
 
 impl<'a> SkippedKeys<'a> {
-    /// Records that the search has skipped a record of the locked `key`. After enough calls, tries to jump over the
-    /// whole run of locked records at the start of the offset range `later`.
+    /// Call this each time the search skips a record because its `key` is locked. After enough calls, it tries to jump
+    /// over all the consecutive locked records at the start of the offset range `later`.
     ///
-    /// Returns the offset after the jump, or `None` if there is no jump. The callback `count` returns the number of
-    /// records in a range. Adds the work done to `steps`.
+    /// Returns the offset after the jump, or `None` if there is no jump. `count` must return the number of records in a
+    /// range. The work done is added to `steps`.
     pub(super) fn skip_locked_run(
         &mut self,
         topic: &Topic,

@@ -22,7 +22,7 @@ impl QueueFixture {
         ]);
     }
 
-    /// Runs the parent until it has got past its join.
+    /// Runs the parent job until it is past its wait for the child jobs `ids`.
     fn pass_join(&mut self, ids: &str) -> Receipt {
         let receipt = self.pull_with_steps();
         assert_eq!(self.join(receipt, ids), STORED);

@@ -1,4 +1,4 @@
-//! Compares the jobs and their counts with the reference's group after each entry.
+//! After each log entry, compares the expected jobs and their counts with the consumer group in the reference state.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,12 @@ use super::{super::Records, CheckedEntry, GONE_STATES, Job, Jobs, OPEN_STATES, S
 use crate::count::Count;
 
 impl Jobs {
-    /// Sets the expected end states of the jobs whose messages the entry purged, or deleted in another way (`lost`).
+    /// Records which end states to expect for jobs whose messages this log entry deleted. `lost` lists the deletions
+    /// that were not purges.
     ///
-    /// The group is allowed to notice a deletion late in two cases. It notices a deletion by the cluster's retention
-    /// (`is_cut`) only in a later entry. Before log format 4, it notices any deletion only when the job is due.
+    /// In two cases, the consumer group is allowed to notice a deletion late. If the cluster's retention deleted the
+    /// message (`is_cut`), the group notices only in a later entry. Before log format 4, it notices only when the job
+    /// is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -53,8 +55,8 @@ impl Jobs {
         for (&offset, job) in &mut self.all {
             match job.hold {
                 Some(hold) if group.delivery_held_by(hold.token, offset) == Some(job.receipt) => {
-                    // Two jobs with the same key are allowed to run concurrently if both started before order by key
-                    // was turned on.
+                    // Two jobs with the same key may run concurrently only if both started before the setting `order:
+                    // key` was turned on.
                     let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
                         *key == job.key && (*is_in_order || hold.is_in_order)
                     };
@@ -97,8 +99,8 @@ impl Jobs {
         }
     }
 
-    /// Updates the possible states of retrying jobs that might be waiting for their key. Once order by key is turned
-    /// on, a retrying job can be queued behind an older or a running job with the same key.
+    /// Also accepts the state `Waiting` for each retrying job that might be waiting for its key. Once `order: key` is
+    /// turned on, a job can have to wait for another job with the same key that is older or is running.
     fn queue_retries(&mut self) {
         let is_behind = |offset: u64, key: &Option<String>| {
             let mut others = self
