@@ -171,8 +171,9 @@ test.describe('with --allow-faults', () => {
     process.kill(second, 'SIGSTOP');
     await cluster.startGateway();
     await soon(kinds).toEqual(['cut', 'freeze']);
-    // Freeze n1 without the gateway noticing. The gateway detects a freeze only while it adopts a node, so first wait
-    // until n1 is adopted. After sending the signal, wait until the process has really stopped.
+    // Freeze n1 without the gateway noticing. A newly started gateway checks for a freeze only when it takes over a
+    // running node, so first wait until it has taken over n1. After sending the signal, wait until the process has
+    // really stopped.
     await soon(async () => (await get(`${cluster.url}/api/cluster`)).nodes[0].process.state).toBe('running');
     process.kill(first, 'SIGSTOP');
     await soon(async () => execFileSync('ps', ['-o', 'state=', '-p', String(first)], { encoding: 'utf8' })).toContain('T');

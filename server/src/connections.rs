@@ -122,7 +122,8 @@ impl Connections {
         timeout(ADMIT_TIMEOUT, admitting).await.ok()?
     }
 
-    /// Returns the permission for a log file or a connection to a node, or `None` at the limit of waiting clients.
+    /// Returns a permit to open a log file or a connection to a node. Each permit counts as one waiting client, so this
+    /// returns `None` if the limit of waiting clients is reached.
     pub(crate) async fn acquire_descriptor(&self) -> Option<DescriptorPermit> {
         Some([self.places.take_any()?, self.admit().await?])
     }

@@ -40,12 +40,14 @@ use self::{
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// If a topic has no feed, a reader of a single key gets its own subscription, up to this many readers. The node then
-/// filters out the other keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's
-/// feed.
+/// Maximum number of single-key readers that get their own subscription at a node. The node then filters out the other
+/// keys, which is cheaper for a few readers of a busy topic.
+///
+/// Further readers share one subscription to the whole topic (its *feed*). So do all readers of a topic that has a feed
+/// already.
 const MAX_UNSHARED_KEY_READERS: usize = 64;
 
-/// The topic or pattern of a feed, and its pattern of keys.
+/// Identifies a shared subscription (a feed): `(topic or topic pattern, key pattern)`.
 type FeedKey = (Arc<str>, Option<Arc<str>>);
 
 pub(crate) struct Feeds {
@@ -126,7 +128,8 @@ impl Feeds {
         Some(subscribed)
     }
 
-    /// Returns the feed of a topic, or `None` if `end` belongs to an earlier topic with the same name.
+    /// Returns the subscription that all readers of a topic share (its feed). Returns `None` if `end` is outdated,
+    /// because the topic has since been deleted and created again.
     fn topic_feed(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<SubscribedFeed>> {
         loop {
             let subscribed = self.find_or_start((topic.clone(), None), || {
@@ -153,7 +156,8 @@ impl Feeds {
         }
     }
 
-    /// Returns the feed of a pattern. A new feed starts at `position`, which a reader has already reached on `node`.
+    /// Returns the subscription that all readers of a pattern share (its feed). If there is none yet, starts one at
+    /// `position`, which the calling reader has already reached on `node`.
     fn pattern_feed(
         self: &Arc<Self>,
         name: FeedKey,
@@ -216,7 +220,7 @@ async fn maintain_feeds(feeds: Weak<Feeds>, cluster: Cluster) {
     }
 }
 
-/// Fills the feed of a pattern.
+/// Adds the records of `subscription` to `feed`, the buffer that all readers of the same pattern share.
 async fn fill_pattern_feed(
     feed: Arc<Feed>,
     mut subscription: Subscription,
@@ -243,8 +247,8 @@ async fn fill_pattern_feed(
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
                 feed.record_deletion();
             }
-            // End the feed, so that each reader opens its own subscription at the node. The lost records differ for
-            // each reader, depending on its position, so the shared feed cannot report them.
+            // The node has skipped deleted records. Which of them a reader has missed depends on its position, so the
+            // shared feed cannot report them. End the feed, so that each reader opens its own subscription at the node.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
                 return feed.end(EndReason::from_restart(subscription.restart()));
             }

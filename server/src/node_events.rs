@@ -57,8 +57,8 @@ pub(crate) fn spawn_readers(
     }
 }
 
-/// Adds members that `cluster.yaml` lacks to the view, and removes them after they have left the cluster. Tells
-/// `client` which nodes serve clients. Runs until the gateway ends.
+/// Keeps the gateway up to date with the cluster's members. Adds those that are not in `cluster.yaml` to `cluster`, and
+/// removes them once they have left. Tells `client` which nodes serve clients. Runs until the gateway ends.
 async fn follow_members(
     cluster: Cluster,
     supervisor: Supervisor,

@@ -52,8 +52,8 @@ struct Gap {
     detail: Option<String>,
 }
 
-/// The cluster and the log index that the WebSocket last reported. They identify the data that the transcript's offsets
-/// belong to. `None` until the first report.
+/// The cluster id and the log index that the WebSocket last reported, or `None` before the first report. They show
+/// whether the cluster's data was replaced, which would make the offsets of the displayed messages invalid.
 type Origin = StoredValue<Option<(String, u64)>>;
 
 #[derive(Deserialize)]
@@ -304,8 +304,8 @@ async fn send_saved_outbox(key: &str, convo: &str) {
 
 async fn send(message: OutgoingMessage, convo: &str, context: Context) {
     let id = message.message_id;
-    // Mark the sent message as read only outside the messenger. The messenger already does this for every message that
-    // it shows.
+    // Mark the sent message as read, unless this conversation is shown inside the messenger page. That page already
+    // marks every message that it shows.
     let answer = try_publish(convo, &id, message.sender, message.text, context.seat.is_none()).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.handle_publish_answer(&id, &status, now_us()),

@@ -14,7 +14,7 @@ const HEAVY_LOSS_PERCENT: i32 = 15;
 pub(super) struct Model {
     pub(super) nodes: Vec<String>,
     pub(super) voters: Vec<String>,
-    /// The nodes that take part in the cluster, plus the nodes that are absent only because they are frozen.
+    /// The nodes that take part in the cluster, including those that would if they were not frozen.
     pub(super) running: Vec<String>,
     /// The nodes that accept faults.
     pub(super) allowing: Vec<String>,

@@ -129,7 +129,7 @@ pub(super) fn waterfall(job: Job) -> AnyView {
         update(&mut lines.write_value(), &all);
         keys.set(all.0.iter().map(|row| row.key.clone()).collect());
     };
-    // Call `follow` once directly, because the server runs no effects.
+    // Call `follow` once directly, because effects do not run during server-side rendering.
     follow();
     Effect::new(follow);
     let rows = each_name(memo(move || keys.get()), move |key| {

@@ -15,7 +15,7 @@ const CLIENTS_Y: f64 = 66.0;
 const MAX_AXIS_TO_WAIT_RATIO: i64 = 4;
 /// Minimum distance between two step numbers on the same side of a lane, in percent of the width.
 const NUMBER_GAP: f64 = 2.0;
-/// The width of a letter on a wide page, in percent.
+/// The width of one character of text, in percent of the figure's width on a wide page.
 const LETTER_WIDTH: f64 = 0.75;
 fn dot() -> Markup {
     markup!(r#"<circle r="4"/>"#)
@@ -146,7 +146,7 @@ impl Figure<'_> {
             Step::Flushed if span.waited => "I have it",
             _ => return None,
         };
-        // Centre the label between the first two lanes that the arrow crosses.
+        // Centre the label between the timeline where the arrow starts and the neighbouring node's timeline.
         let share = self.lane_gap / 2.0 / (to.1 - from.1).abs();
         let at = (
             from.0 + (to.0 - from.0) * share,
@@ -189,8 +189,8 @@ impl Figure<'_> {
             _ => ("hollow", dot()),
         };
         self.ink.shape(&format!("{fill} {colour}"), (x, y), &shape);
-        // Put the step's number on the side of the lane with more space, so that numbers do not overlap on a narrow
-        // page.
+        // Put the step's number above or below the node's timeline, wherever there is more space, so that numbers do
+        // not overlap on a narrow page.
         let room = |at: Point| {
             let beside = self.numbers.iter().filter(|other| (other.1 - at.1).abs() < 1.0);
             beside

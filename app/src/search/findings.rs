@@ -66,8 +66,8 @@ fn is_generated(id: &str) -> bool {
 /// Returns whether the match is probably a coincidence: the text was found only inside a longer number or a generated
 /// id. For example, among a million jobs, `4711` occurs in hundreds of longer numbers, which would hide the real match.
 ///
-/// Checking the reported match is enough for ids, because the node reports a match in the id only if no other field
-/// matches equally well.
+/// The node reports one match per job, and prefers other fields to the id. So a reported match in the id means that no
+/// other field matches equally well.
 fn is_inner_match(found: &FoundJob) -> bool {
     found.matched.as_ref().is_some_and(|hit| {
         let is_digit = |letter: char| letter.is_ascii_digit();
@@ -90,7 +90,8 @@ pub(super) fn weighted_match_count(found: &JobSearch) -> usize {
     plain + inside / 40
 }
 
-/// Introduces the table of the matches inside longer numbers or generated ids.
+/// Returns the sentence above the table of likely chance matches: jobs that contain the search text only inside a
+/// longer number or a generated id.
 pub(super) fn inner_matches_note(found: &JobSearch) -> String {
     let (_, inside) = count_matches(found);
     let cut = text_if(
@@ -162,9 +163,10 @@ pub(super) fn no_match_explanation(sought: &str, found: Option<&JobSearch>, may_
     }
 }
 
-/// Suggests other search texts while there is no plain match. One kind of suggestion is each word of `sought`, numbers
-/// first. The other is `sought` with its non-ASCII letters escaped (`ü` as `\u00fc`), because many JSON encoders store
-/// them that way.
+/// Suggests other search texts if the search has found nothing, or only likely chance matches.
+///
+/// It suggests the single words of `sought`, numbers first. It also suggests `sought` with its non-ASCII letters
+/// escaped (`ü` as `\u00fc`), because many JSON encoders store them that way.
 pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),

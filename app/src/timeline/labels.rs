@@ -78,7 +78,7 @@ pub struct LabelLayout {
     width: f64,
     occupied: Vec<Vec<Rect>>,
     lines: Vec<Vec<Line>>,
-    /// The vertical positions of the lanes.
+    /// The vertical position of each node's timeline.
     lanes: Vec<f64>,
 }
 
@@ -111,7 +111,7 @@ impl LabelLayout {
         }
     }
 
-    /// Marks the lane at the vertical position `y` as occupied, over the whole width of the diagram.
+    /// Keeps labels off the node's timeline at the vertical position `y`, over the whole width of the diagram.
     pub fn occupy_lane(&mut self, y: i64) {
         self.lanes.push(as_float(y));
     }

@@ -126,8 +126,8 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving_replica(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // Refuse at once if the Lamport clock's disk write hangs, even before the node is marked as out of service. The
-        // clock repeats its last value meanwhile, so a new record could get a Lamport time that is too low.
+        // The Lamport clock cannot advance while its write to disk hangs, so a new record could get a Lamport time that
+        // is too low. Refuse clients at once in that case, even before the node is marked as out of service.
         let late = || {
             self.local
                 .lamport

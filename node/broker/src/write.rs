@@ -54,8 +54,8 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// messages costs more.
 pub fn apply_weight(record: &Record) -> usize {
     let extras = record.extras();
-    // The total length of the subjects that `apply` must match against keys. These are `expect_subject` if it has a
-    // wildcard, and the message's subject if the message is a rollup.
+    // Sum the lengths of the subjects that `apply` must match against the stored keys. There are up to two:
+    // `expect_subject` if it has a wildcard, and the message's own subject if it replaces earlier messages (a rollup).
     let matched_bytes = extras.stream_message.as_ref().map_or(0, |message| {
         let expected = message
             .expect_subject
@@ -132,7 +132,7 @@ pub(crate) struct Submission {
     pub reply: oneshot::Sender<PublishResult>,
     /// The share of the clients' memory budget that these records occupy. Dropping the submission releases it.
     pub memory: Option<OwnedSemaphorePermit>,
-    /// Whether every node traces every step of these records.
+    /// If true, every node writes a trace event for each step in the processing of these records.
     pub is_followed: bool,
 }
 
@@ -170,8 +170,8 @@ struct PendingBatch {
     bytes: usize,
     /// The sum of the records' [`apply_weight`]s.
     weight: usize,
-    /// The records that were removed because they need a newer log format. Each item is `(number of kept records before
-    /// it, outcome)`.
+    /// The records that were removed from the batch because they need a newer log format. Each item is `(position,
+    /// outcome)`. The position is the number of records before it that stayed in the batch.
     refused: Vec<(usize, PublishOutcome)>,
 }
 
@@ -208,8 +208,8 @@ impl PendingBatch {
             .any(|(_, submission)| submission.is_followed)
     }
 
-    /// Returns how many in-flight slots this batch occupies. `all` is the total number of slots. A large batch takes
-    /// several slots, so that heartbeats do not queue behind too much data.
+    /// Returns how many batches this one counts as towards `all`, the limit of batches in flight. A large batch counts
+    /// as several, so that heartbeats do not queue behind too much data.
     fn slots(&self, all: usize) -> u32 {
         let slots = (self.bytes / (2 * BATCH_BYTES) * 2).clamp(1, all);
         u32::try_from(slots).unwrap_or(1)
@@ -226,9 +226,10 @@ impl PendingBatch {
             .all(|(_, submission)| submission.reply.is_closed())
     }
 
-    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock. `format`
-    /// is the log format of the applied state, which every member can read. If the log switches to a newer format
-    /// before the batch is appended, the batch is not encoded again.
+    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock.
+    ///
+    /// `format` is the log format that is currently in effect, so every member can read it. The encoded batch stays in
+    /// this format even if the log switches to a newer one before the batch is appended.
     fn encode(&mut self, clock_ms: u64, format: u32) -> Bytes {
         let records = std::mem::take(&mut self.records);
         Batch { clock_ms, records }.encode_for(format)

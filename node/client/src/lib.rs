@@ -161,8 +161,9 @@ pub use crate::{
 /// Maximum number of pulls that connect and send their request at the same time, for clients with a memory [`Meter`].
 /// Further pulls wait, so that a burst of pulls does not time out all at once.
 const MAX_CONNECTING_PULLS: usize = 256;
-/// Maximum number of job reads that reserve memory from a meter at the same time. Further job reads wait. Job reads
-/// keep their memory while they wait for a majority, so without this limit they could starve other reads.
+/// Maximum number of job reads that run at the same time in a client with a memory `Meter`. Further ones wait. A job
+/// read keeps its reserved memory while it waits for a majority, so without this limit, job reads could leave no memory
+/// for other reads.
 const MAX_METERED_JOB_READS: usize = 16;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
@@ -195,9 +196,9 @@ struct Inner {
     /// A counter that is incremented to stop a running discovery of nodes. A discovery keeps this mutex locked while it
     /// changes the list of nodes.
     discovery_epoch: Mutex<u64>,
-    /// Limits how many metered pulls begin at the same time.
+    /// Limits how many pulls begin at the same time. Applies only to clients that have a memory `Meter`.
     pull_turns: tokio::sync::Semaphore,
-    /// Limits how many metered reads of jobs run at the same time.
+    /// Limits how many reads of jobs run at the same time. Applies only to clients that have a memory `Meter`.
     job_read_turns: tokio::sync::Semaphore,
     /// The waits for job results take turns with this semaphore, so that only one wait polls its job's state at a time.
     fate_turn: tokio::sync::Semaphore,

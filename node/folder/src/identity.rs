@@ -184,8 +184,8 @@ impl Identity {
         }
     }
 
-    /// Records that the node was started without `--force-new-cluster`, so that the option takes effect the next time
-    /// it is passed.
+    /// Re-arms `--force-new-cluster`. The option takes effect only once, until the node has been started without it.
+    /// This function records such a start.
     pub fn allow_new_cluster(&mut self, path: &Path, files: &dyn AtomicFiles) -> Result<(), IdentityError> {
         match &mut self.continued_log {
             Some(log) if log.forced => log.forced = false,

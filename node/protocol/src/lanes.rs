@@ -49,7 +49,7 @@ pub enum LaneWait {
     Order,
     /// The cluster has too many retrying jobs, and this lane has the most.
     TooManyRetrying,
-    /// The group has as many unanswered jobs as it may have.
+    /// The group has reached its limit of unanswered jobs.
     TooManyPending,
     MaxRunning,
     Rate,
@@ -88,7 +88,7 @@ impl LaneWait {
 pub struct LaneList {
     /// The lanes that have jobs or settings of their own. Empty for a group without lanes and limits.
     pub lanes: Vec<ListedLane>,
-    /// The number of all these lanes, not only of the listed ones.
+    /// The total number of lanes that have jobs or settings of their own, including those that are not on this page.
     pub lane_count: u64,
     /// If more lanes follow, the value of `after` for the next request.
     pub next_after: Option<String>,

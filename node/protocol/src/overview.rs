@@ -69,13 +69,14 @@ pub struct Overview {
     pub all: TopicTotals,
     /// The cluster's limit of topics, if known.
     pub max_topics: Option<u64>,
-    /// True if only the first topics by name were read, because of the nodes' version or the gateway's rights.
+    /// True if the overview covers only the first topics in order of name. This can happen if the nodes run an older
+    /// version, or if the gateway's rights are limited.
     pub is_partial: bool,
     /// How long ago the gateway got this overview from a node.
     pub age_ms: u64,
     /// The number of topics that are full, or have dead letters, newly lost jobs or a group that does not keep up.
     pub trouble_count: u64,
-    /// How many of the topics in trouble are full.
+    /// The number of topics that are in trouble and full.
     #[serde(default)]
     pub full_count: u64,
     /// The topics in the worst trouble.
@@ -106,7 +107,8 @@ pub struct TopicTotals {
 pub struct TopicFamily {
     /// Empty for the topics that are in no other family.
     pub prefix: String,
-    /// Whether these are the topics in trouble, of all families. Then `prefix` is empty.
+    /// Whether this is the special family that collects the topics in trouble, whatever their names. Its `prefix` is
+    /// empty.
     #[serde(default)]
     pub is_troubled: bool,
     /// The sums over all topics of the family, including those that `rows` leaves out.

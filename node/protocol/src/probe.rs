@@ -64,7 +64,8 @@ pub struct AnnouncedCourse {
 pub struct ClockAnswer {
     /// The id of the machine whose clock the node reads, or 0 if unknown. Nodes on the same machine have the same id.
     pub machine: u64,
-    /// The random id of the monotonic clock. When it changes, earlier measurements of the clock are no longer valid.
+    /// A random id for the current run of the monotonic clock. When the id changes, earlier measurements of the clock
+    /// are no longer valid.
     pub run: u64,
     /// The monotonic clock when the request arrived, in nanoseconds.
     pub received_ns: i64,
@@ -76,7 +77,7 @@ pub struct ClockAnswer {
     pub reading_ns: u32,
     pub course: Option<AnnouncedCourse>,
     pub is_synchronised: bool,
-    /// Whether the node is ready to start cluster time from the wall clocks. All of these must hold:
+    /// Whether the node is ready to initialise cluster time from the nodes' wall clocks. All of these must hold:
     ///
     /// - The node is a voter.
     /// - The node sees that a majority of wall clocks agree.
@@ -93,7 +94,7 @@ pub enum Probe {
     Answer(ProbeHead, ClockAnswer),
 }
 
-/// How long the promise [`AnnouncedCourse::is_steady`] holds, in milliseconds.
+/// How long other nodes can rely on [`AnnouncedCourse::is_steady`] after it was announced, in milliseconds.
 pub const LEASE_MS: i64 = 1_500;
 
 /// Returns the CRC-32C of a node's name. Datagrams carry this checksum instead of the name.

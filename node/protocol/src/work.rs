@@ -76,7 +76,8 @@ pub enum LastAnswer {
 #[non_exhaustive]
 pub struct DelayedRecord {
     pub id: String,
-    /// When the message is expected, in milliseconds since the Unix epoch. A delay does not run while the cluster is down.
+    /// When the delayed message is expected to become due, in milliseconds since the Unix epoch. This is an estimate,
+    /// because a delay pauses while the cluster is down.
     pub due_ms: i64,
     /// The size of the body.
     pub bytes: u64,

@@ -28,7 +28,7 @@ pub enum WorkAction {
     },
     /// Adds a member. The member is connected to the node that created this record.
     Join(Joiner),
-    /// Delivers up to `max` records to a pull, which becomes a new holder.
+    /// Delivers up to `max` records to a pull request. The pull then holds these records, as a group member would.
     Pull {
         token: u64,
         max: u64,
@@ -41,8 +41,8 @@ pub enum WorkAction {
         token: u64,
         parting: Parting,
     },
-    /// A worker's answer to a delivery. If the record begins an atomic batch, it is a *finish*: the acknowledgement and
-    /// the messages take effect together.
+    /// A worker's answer to a delivery. To acknowledge a job and publish messages in one step, this record comes first
+    /// in an atomic batch, followed by the messages. Such a batch is called a *finish*.
     Answer {
         receipt: Receipt,
         verdict: Verdict,
@@ -54,7 +54,8 @@ pub enum WorkAction {
     /// Marks dead letters as handled. With `redrives`, also delivers their records again.
     Settle {
         redrives: bool,
-        /// The log entry where the dead-letter topic's current numbering of offsets began.
+        /// The index of the log entry at which the dead-letter topic last began to number its records anew. The offsets
+        /// in `letters` belong to that numbering.
         scope: u64,
         letters: Vec<Letter>,
     },
@@ -69,7 +70,7 @@ pub enum WorkAction {
     CrashReported {
         letter: u64,
     },
-    /// Makes retrying jobs due now. With `resumes`, also ends a `defer` of the whole group.
+    /// Lets jobs that are waiting for a retry run now. If `resumes` is true, also ends a `defer` of the whole group.
     Run {
         offsets: Vec<u64>,
         resumes: bool,
@@ -97,7 +98,8 @@ pub struct Joiner {
     pub max_in_flight: u64,
     /// Maximum number of records that the member receives in total.
     pub limit: u64,
-    /// Whether the member extends the deadlines of its records. If so, a timeout shows that the member has stopped running.
+    /// Whether the member keeps extending the deadlines of the records it works on. If it does, a missed deadline means
+    /// that the member has stopped running, and not just that a job is slow.
     pub extends: bool,
     pub address: Option<String>,
 }
@@ -105,15 +107,16 @@ pub struct Joiner {
 /// Why a holder (a group member or a pull) leaves its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parting {
-    /// The client has left. Its node had sent it the deliveries numbered up to `sent`.
+    /// The client has left. `sent` is the number of the last delivery that its node had sent to it.
     Left { sent: u64 },
-    /// Like `Left`, but the node ended the membership or failed. The client did not cause this, so no job is blamed.
+    /// Like `Left`, but the node ended the membership, or the node failed. The client did not cause this, so none of
+    /// its jobs is suspected of having crashed the worker.
     Dismissed { sent: u64 },
     /// The connection ends, but the worker keeps running. The worker keeps the deliveries numbered up to `sent`, as it
     /// would after a pull.
     Detached { sent: u64 },
-    /// A full disk keeps the worker from answering. The attempts of its records do not count, and its receipts stay
-    /// valid.
+    /// The worker cannot answer because a disk is full. Its current deliveries do not count as attempts, and it can
+    /// still answer them later.
     Excused,
 }
 
@@ -154,10 +157,11 @@ pub enum Verdict {
     },
 }
 
-/// A dead letter and its original.
+/// The offsets of a dead letter and of the record that it was copied from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Letter {
-    /// The offset in the dead-letter topic. 0 means that the record is parked and its dead letter was deleted.
+    /// The offset in the dead-letter topic. 0 means that the dead letter was deleted, but the dead job still blocks its
+    /// key.
     pub dead_offset: u64,
     pub offset: u64,
 }
@@ -176,16 +180,18 @@ impl Letter {
     }
 }
 
-/// The result of a [`WorkOp`]. Only the first four variants can come with a change of state.
+/// The result of a [`WorkOp`]. All variants but the first four mean that the state has not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
-    /// The change is in effect. The value counts the records that were pulled, run or cancelled, or the dead letters
-    /// that were marked. For a deadline extension, the value is the acknowledgement timeout.
+    /// The change is in effect. For a deadline extension, the value is the acknowledgement timeout. Otherwise it counts
+    /// the affected items: records that were pulled, run or cancelled, or dead letters that were marked as handled.
     Done(u64),
     Created,
-    /// The number of dead letters that were marked before the group reached its limit of pending records.
+    /// The request stopped early, because the group reached its limit of pending records. The value is the number of
+    /// dead letters that were marked as handled until then.
     Full(u64),
-    /// An earlier finish with this receipt has stored the same messages.
+    /// The request is a repeat. An earlier request with this receipt has already acknowledged the job and stored the
+    /// same messages.
     Repeated,
     Expired(Expiry),
     /// The settings are refused, because `on_exhausted: hold` needs `order: key`.
@@ -204,7 +210,8 @@ pub enum WorkOutcome {
     NoLane,
     /// More than [`crate::lanes::MAX_SPECIAL_LANES`] lanes would have settings of their own.
     TooManyLanes,
-    /// The queue cannot switch to `order: key`, because parents may still wait for children that have keys.
+    /// The queue cannot switch to `order: key`, because parent jobs might still be waiting for child jobs that have
+    /// keys.
     KeyedChildren,
     /// The queue's position cannot be moved, because jobs with unique names are running.
     UniqueJobsRun,
@@ -221,7 +228,8 @@ pub enum Expiry {
     Remade,
     #[error("this is no receipt of this group in this cluster")]
     Foreign,
-    /// The job was cancelled. The answer still freed the job's key, unless it only extended the deadline.
+    /// The job was cancelled. The worker's answer has nevertheless unlocked the job's key, unless the answer was only a
+    /// request to extend the deadline.
     #[error("the job was cancelled")]
     Cancelled,
 }

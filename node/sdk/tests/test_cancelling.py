@@ -1,4 +1,6 @@
-"""Cancelling a job by its unique name, or with `kill`. `test_workers.py` has the killed process."""
+"""Tests cancelling a job by its unique name, or with `kill`. That the process is really killed is tested in
+`test_workers.py`.
+"""
 
 import pytest
 import wiber

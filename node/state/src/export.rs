@@ -1,9 +1,11 @@
-//! Exports topics from a backup's state. The output is the log records of a restore (`restores.rs`). This code runs in
-//! the `wiber` command.
+//! Turns topics from a backup's state into the log records that restore them (`restores.rs`). This code runs in the
+//! `wiber` command.
 //!
-//! The command prepares a private copy of the state by applying extra entries. These entries upgrade an old log format,
-//! account for the time since the backup, and finish the sweeps. The workers are removed from the running jobs. The
-//! export then translates names, times and join ids for the receiving cluster.
+//! The command first prepares a private copy of the state by applying extra entries. These upgrade an old log format,
+//! account for the time since the backup, and complete any deletions in progress. Running jobs are taken away from
+//! their workers.
+//!
+//! The export then adapts the data to the receiving cluster: names, times, and the ids of the waits for child jobs.
 
 mod records;
 
@@ -52,11 +54,11 @@ pub struct ExportSummary<'a> {
     pub name: &'a str,
     pub records: u64,
     pub delayed: u64,
-    /// The number of schedules that no user had paused.
+    /// The number of schedules, not counting those that a user had paused.
     pub schedules: usize,
     pub was_stream: bool,
-    /// For each group, `(name, job counts, sleeping jobs, was already paused)`. The job counts include the sleeping
-    /// jobs as retrying.
+    /// For each group, `(name, job counts, number of sleeping jobs, was already paused)`. In the job counts, a sleeping
+    /// job counts as retrying.
     pub groups: Vec<(&'a str, JobCounts, u64, bool)>,
 }
 
@@ -95,9 +97,9 @@ impl State {
         );
     }
 
-    /// Schedules the immediate deletion of done records whose `keep_done` has expired. Normally, deletion waits for the
-    /// next full second. The export skips that wait, so that the set of restored records does not depend on the target
-    /// cluster's clock.
+    /// Makes the records of finished jobs due for deletion at once if their `keep_done` has expired. Normally, deletion
+    /// waits for the next full second. The export skips that wait, so that the set of restored records does not depend
+    /// on the target cluster's clock.
     fn delete_expired_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
             self.topics
@@ -226,7 +228,7 @@ impl Export {
         self.state.consumers.of_topic(Key::group(topic.clone(), ""))
     }
 
-    /// Returns a map from each queue's register number to the queue's new name.
+    /// Returns a map from each queue's internal number to its new name.
     fn queues(&self) -> BTreeMap<u64, Arc<str>> {
         let existing = self
             .names
@@ -269,8 +271,8 @@ impl Export {
         })
     }
 
-    /// Returns the queues that are not restored but contain children or parents of restored jobs. A child counts only
-    /// if its parent can still run and has not detached from it.
+    /// Returns the queues that the restore leaves out although they contain children or parents of restored jobs. A
+    /// parent and its child count as related only if the parent can still run and has not detached from the child.
     pub fn omitted_related_queues(&self) -> BTreeMap<&str, OmittedQueueLinks> {
         let (jobs, queues, mut all) = (
             &self.state.jobs,

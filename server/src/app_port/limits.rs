@@ -19,11 +19,11 @@ use crate::app_figures::Cause;
 const BURST_WINDOW: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
-/// Derives a user's record limit from the read limit: each allowed read permits this many stored records of up to 1
-/// KiB.
+/// A user's limit on storing records is this many times the user's limit on reads. The limit is measured in records of
+/// up to 1 KiB.
 const RECORDS_PER_READ: u32 = 100;
-/// Each request that a rate limit refuses costs this many extra units of the input limit. This slows a flooding client
-/// down, so that it gets about as many refusals as answers.
+/// The penalty for a request that a rate limit refuses, in extra units of the `Input` limit. That limit delays the
+/// client. So a client that floods the gateway is slowed down until only about half of its requests are refused.
 const REFUSAL_UNITS: u32 = 16;
 /// The frame size limit includes this many extra bytes, because an SDK sends all its subscriptions in one frame.
 const FRAME_EXTRA_BYTES: usize = 256 << 10;
@@ -95,8 +95,8 @@ pub(super) enum WaitingRateLimit {
     Records,
 }
 
-/// One user's usage of the limits. The account is kept after the user's sockets close, until it [is
-/// settled](Self::is_fully_replenished).
+/// How much of the limits one user has used. The account outlives the user's sockets until its allowances have
+/// [refilled](Self::is_fully_replenished), so reconnecting does not reset them.
 pub(super) struct Account {
     pub limits: Limits,
     pub sockets: AtomicU32,

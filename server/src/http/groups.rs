@@ -70,16 +70,18 @@ pub(super) struct Changed {
     group: String,
     /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved`, `paused`, `resumed`, `dismissed` or `deleted`.
     pub(super) action: &'static str,
-    /// After a seek, the next offset that the group delivers. After an answer, the offset of its last record.
+    /// After a seek, the next offset that the group delivers. After an acknowledgement or another answer to deliveries,
+    /// the offset of the last record that was answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,
     /// After an extension, the time until the new deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ack_timeout_ms: Option<u64>,
-    /// After a finish, the stored results in the order of the request.
+    /// If the request acknowledged a job together with new messages, the result of storing each message, in the order
+    /// of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) messages: Option<Vec<StoredResult>>,
-    /// After a seek in a queue, a warning about the guarantees that no longer hold for the jobs that run again.
+    /// Set after a seek in a queue. Warns that some guarantees do not hold for the jobs that now run again.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
 }
@@ -115,7 +117,7 @@ struct Settings {
     since: Option<i64>,
     #[schemars(flatten, schema_with = "changes_schema")]
     changes: GroupChanges,
-    /// Like `changes`, but read with the defaults of a queue.
+    /// The same request fields as in `changes`, but parsed with the defaults of a queue instead of those of a group.
     #[schemars(skip)]
     of_queue: GroupChanges,
 }
@@ -142,8 +144,8 @@ impl FromParams for Settings {
     }
 }
 
-/// A request that only pauses or resumes needs an existing group. Otherwise a mistyped name would create and pause a new
-/// group, while the intended group keeps running.
+/// Changes a group's settings, and can create the group. A request that only pauses or resumes never creates one.
+/// Otherwise a mistyped name would create and pause a new group, while the intended group keeps running.
 async fn patch(
     gateway: State<GatewayState>,
     PathOf((topic, group)): GroupPath,
@@ -213,7 +215,7 @@ async fn delete(
 struct Seek {
     /// The offset at which the group continues.
     next_offset: Option<u64>,
-    /// Instead of `next_offset`, the time of the record at which it continues, in Unix seconds.
+    /// The time from which the group continues, in Unix seconds. An alternative to `next_offset`.
     #[schemars(with = "Option<f64>")]
     since: Option<i64>,
 }

@@ -15,7 +15,8 @@ use super::{
     Drawing,
 };
 
-/// If only heartbeats have occurred for this many microseconds, the diagram draws a band after the last event.
+/// If the cluster has sent only heartbeats for this many microseconds, the diagram shows the idle time as a hatched
+/// band after the last event.
 const QUIET_US: i64 = 500_000;
 
 impl Drawing<'_> {
@@ -57,9 +58,11 @@ impl Drawing<'_> {
         }
     }
 
-    /// Returns the node whose restart caused the Lamport jump `fold`. That is the node whose process started during the
-    /// jump. A restarted node skips all Lamport times that it had reserved on disk, and its messages then raise the
-    /// other nodes' times too.
+    /// If the gap `fold` is a jump in Lamport time, returns the node that caused it: the one that restarted during the
+    /// gap.
+    ///
+    /// A restart causes a jump because the node skips all Lamport times that it had reserved on disk. Its messages then
+    /// raise the other nodes' times too.
     pub(super) fn restarted_node(&self, fold: &Fold<'_>) -> Option<String> {
         let Gap::Jump { .. } = fold.gap else { return None };
         let during_us = fold.before.corrected_us - MAX_LINK_DISTANCE_US..=fold.after.corrected_us;

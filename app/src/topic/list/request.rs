@@ -1,4 +1,4 @@
-//! The requests that fill the list.
+//! The HTTP requests that load messages into a topic's message list.
 
 use super::window::{MAX_ROWS, Window};
 use crate::topic::place::{Start, TopicPageQuery, query};
@@ -11,18 +11,19 @@ const AFTER_SELECTED: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    /// Replaces the window with the page of messages that the URL selects.
+    /// Replaces all loaded messages with the page of messages that the URL selects.
     Open,
     Older,
     Newer,
-    /// Loads the newest messages after the window. `skipped` is the number of offsets that the previous `Tail` request
-    /// skipped.
+    /// Loads the newest messages that follow the loaded ones. `skipped` is the number of offsets that the previous
+    /// `Tail` request skipped.
     Tail {
         skipped: u64,
-        /// True after a pause. The request then asks for as many messages as the window can hold.
+        /// True if the list was paused before this request. The request then asks for as many messages as the list can
+        /// keep loaded.
         is_resumed: bool,
     },
-    /// Loads the window again from this offset on, to find the messages that were deleted.
+    /// Reloads the list's messages from this offset on, to find those that were deleted.
     Recheck(u64),
 }
 

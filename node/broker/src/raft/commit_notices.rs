@@ -14,9 +14,10 @@ use tokio::time::Instant;
 /// The longest time for which a commit notice (an empty append with the new commit index) is delayed. The timer may add
 /// another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// Commit notices are delayed only after a *streak*: a run of notices that were each closely followed by an append. The
-/// required streak starts at `SHORTEST_STREAK`. If a period of delaying saves fewer than `SHORTEST_STREAK` notices, it
-/// was not worthwhile, and the required streak doubles, up to [`LONGEST_STREAK`].
+/// How many commit notices in a row must each be closely followed by an append before notices are delayed.
+///
+/// This is the initial threshold. If a period of delaying saves fewer than `SHORTEST_STREAK` notices, it was not
+/// worthwhile, and the threshold doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 
@@ -53,8 +54,10 @@ impl CommitNotices {
         }
     }
 
-    /// Resets the streak, because no append followed a notice in time. If notices were being delayed, also adjusts
-    /// `needed_streak`: doubles it if the delays saved only a few notices, and otherwise resets it to the minimum.
+    /// Resets the count of commit notices that were closely followed by an append, because the last one was not.
+    ///
+    /// If notices were being delayed, also adjusts the threshold for delaying them again. `needed_streak` doubles if
+    /// the delays saved only a few notices. Otherwise it returns to the minimum.
     pub(super) fn end_streak(&mut self) {
         if let Some(replaced) = std::mem::take(&mut self.streak).checked_sub(self.needed_streak) {
             self.needed_streak = if replaced < SHORTEST_STREAK {

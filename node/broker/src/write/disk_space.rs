@@ -1,19 +1,19 @@
-//! Spends the log's reserved space on entries that can free a full disk: changes that delete records, consuming a work
-//! queue, and cleaning.
+//! Lets a cluster recover from a full disk. The log reserves some disk space, and this module spends it only on entries
+//! that can free space: deletions, consuming a work queue, and log cleaning.
 //!
-//! A log has no gaps, so a follower with a full disk must store all earlier records before it can receive an entry that
-//! frees space. Its reserve is enough for those records only if the leader stops accepting new ones. So a leader whose
-//! commits stall asks the followers for their free space. If no majority has space, the leader refuses new records and
-//! permits the followers to spend their reserves on its remaining entries. A single follower with a full disk gets the
-//! same permission if that lets it catch up.
+//! A log has no gaps. So before a follower with a full disk can receive an entry that frees space, it must store all
+//! earlier entries. Its reserve is enough for those only if the leader stops accepting new records. So when commits
+//! stall, the leader asks the followers for their free space. If no majority has space, the leader refuses new records,
+//! and allows the followers to store its outstanding entries in their reserves. A single follower with a full disk gets
+//! the same permission if that lets it catch up.
 //!
-//! Consuming a message can take more space than the message frees, and space is freed only in whole segments. So no
-//! reserve of a fixed size is enough for every work queue. Each node reserves extra space for every message that waits
-//! in a work queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
+//! No reserve of a fixed size is enough for every work queue: consuming a message can take more space than it frees,
+//! and space is freed only in whole log segments. So each node reserves extra space for every message that waits in a
+//! work queue, and for the largest step that cleaning might need ([`crate::upkeep::disk_space`]).
 //!
-//! Workers can also write without limit, by failing jobs, extending them or reconnecting. These writes must not use the
-//! space that is reserved for cleaning. When such a write is refused, the queues count as *starved*. Cleaning then
-//! deletes the entries of those writes, which hold no live data, even if it expects to free little space.
+//! Workers can also write without limit, by failing jobs, extending deadlines or reconnecting. These writes must not
+//! use the space that is reserved for cleaning. When one of them is refused, the queues count as *starved*. Cleaning
+//! then runs even if it expects to free little space. It deletes the entries of such writes, which hold no live data.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -28,8 +28,8 @@ use wiber_storage::Log;
 
 use crate::timings::Timings;
 
-/// How often the leader checks whether commits stall. During a stall or with full disks, it also polls the followers
-/// this often.
+/// How often the leader checks whether commits have stalled. While they are stalled or disks are full, it also asks the
+/// followers for their disk space this often.
 pub(crate) const PERIOD: Duration = Duration::from_millis(250);
 /// The sentinel that is reported as the number of spare bytes when a disk is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
@@ -38,18 +38,19 @@ pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 48;
 /// How long queues count as *starved* of disk space after a worker's write was refused. Workers retry within this time,
 /// so the queues stay starved as long as the retries are refused.
 const STARVED_TIME: Duration = Duration::from_secs(10);
-/// A disk counts as recently full for this long after it was last full. While workers drain the queues, a disk
-/// alternates between full and not full, and this time bridges the gaps.
+/// How long a disk still counts as "recently full" once it has space again. While workers drain the queues, a disk
+/// alternates between full and not full. This makes that whole period count as recently full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
 /// Why a write needs the reserved disk space. The variants are ordered from least to most urgent. A write must leave
 /// space for all more urgent purposes. [`super::purpose`] determines the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WritePurpose {
-    /// Storing a job's large result. A job can end without its result, so this write must leave enough space to end all
-    /// other jobs.
+    /// Storing a job's large result. This is the least urgent write, because a job can end without its result. It must
+    /// leave enough space to end all other jobs.
     LargeResult,
-    /// Messages that a job needs to make progress: the messages of a finish, dead letters, and due delayed messages.
+    /// Messages that a job needs to make progress: messages published together with an acknowledgement, dead letters,
+    /// and delayed messages that have become due.
     Storing,
     /// Queue operations that bring no job closer to its end, such as a nack or a retry.
     Retrying,
@@ -58,8 +59,8 @@ pub(crate) enum WritePurpose {
     Expiry,
     Copies,
     TopicChange,
-    /// Entries that a follower receives from the leader, when the leader has permitted it to use the reserve. The
-    /// follower must still leave space for elections and cuts.
+    /// Entries that a follower receives from a leader that has allowed it to use the reserved disk space. The follower
+    /// must still leave space for elections, and for deleting the start of the log.
     Replication,
 }
 
@@ -86,12 +87,12 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The disk space that the log reserves so that workers can still finish queued jobs on a full disk.
     pub(crate) extra_bytes: AtomicU64,
-    /// The part of the log's reserve that is set aside for the next cut's snapshot, in bytes. A cut deletes the start
-    /// of the log and must write a snapshot. The index also reserves space for a snapshot, but on a full disk the
-    /// index's space is enough for only one cut.
+    /// The reserved disk space that is set aside for the next snapshot, in bytes. Deleting the start of the log (a
+    /// *cut*) requires writing a snapshot, even on a full disk. The index has its own reserve for a snapshot, but that
+    /// lasts for only one cut.
     pub(crate) promised_bytes: AtomicU64,
-    /// How many bytes later snapshots will need in addition to `promised_bytes`. Cleaning is allowed to use this space
-    /// for copied records, because the cut after the copying frees it again.
+    /// How many bytes later snapshots will need in addition to `promised_bytes`. Log cleaning can borrow this space to
+    /// copy records, because it frees the space again when it deletes the old log files.
     pub(crate) growth_bytes: AtomicU64,
     /// The disk's free space plus the log's size, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
@@ -102,7 +103,7 @@ pub(crate) struct DiskSpace {
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
     /// `(first index, size)` of the newest log file at the time of this node's last attempt to start a new file.
     pub(crate) sealed_at: Mutex<(u64, u64)>,
-    /// The leader that has allowed this node to spend its reserve, and when the permission expires.
+    /// The leader that has allowed this node to write into its reserved disk space, and when the permission expires.
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,
     /// The running total of the bytes passed to `spend`.
     spent_bytes: AtomicU64,
@@ -152,8 +153,8 @@ impl DiskSpace {
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             WritePurpose::LargeResult => step_bytes + extra_bytes,
-            // `Consuming` normally leaves enough space for one step of cleaning. If a step no longer fits anyway, let
-            // `Consuming` use that space. Finishing jobs is then the only way to make progress.
+            // `Consuming` writes normally leave enough space for one step of log cleaning. If such a step no longer
+            // fits anyway, let them use that space, because finishing jobs is then the only way to make progress.
             WritePurpose::Consuming if lacks_step => 0,
             WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
             WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => {
@@ -167,8 +168,8 @@ impl DiskSpace {
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.protected_reserve_share() + further_bytes)
     }
 
-    /// Returns whether `bytes` fit into the budget of `purpose`. If they do not fit and the write processes a queue's
-    /// jobs, marks the queues as starved.
+    /// Returns whether the disk has room for a write of `bytes` for this `purpose`. If a write that processes a queue's
+    /// jobs does not fit, notes that for `is_starved`.
     pub(crate) fn admits(&self, purpose: WritePurpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
         if !fits && purpose <= WritePurpose::Consuming {
@@ -181,7 +182,8 @@ impl DiskSpace {
         *self.starved_at.lock() = Some(Instant::now());
     }
 
-    /// Returns whether the queues are starved: a worker's write was recently refused because the reserve had no room.
+    /// Returns whether the disk is so full that workers cannot make progress: a worker's write was recently refused
+    /// because even the reserved disk space had no room.
     pub(crate) fn is_starved(&self) -> bool {
         let starved_at = *self.starved_at.lock();
         starved_at.is_some_and(|at| at.elapsed() < STARVED_TIME) && self.is_full()
@@ -201,9 +203,9 @@ impl DiskSpace {
         self.spent_bytes.load(Relaxed)
     }
 
-    /// Sets `of_majority` to the reported `spare_bytes`, minus the bytes that this leader has written since it
-    /// requested the reports. `spent_before` is the value that [`Self::spent_bytes`] had when the reports were
-    /// requested.
+    /// Updates the majority's spare disk space from the members' reports, which say `spare_bytes`. Subtracts what this
+    /// leader has written since it requested the reports. `spent_before` is the value of [`Self::spent_bytes`] at that
+    /// time.
     pub(crate) fn set_majority_spare_bytes(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
@@ -221,15 +223,17 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower agrees to use its reserved space to replace its log with a snapshot from `leader`.
-    /// After the replacement, the follower lacks its records for a while. So it refuses if its log is smaller than
-    /// `min_cleaning_step_bytes`: the freed space would not justify that loss.
+    /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved disk
+    /// space.
+    ///
+    /// The replacement frees space, but leaves the follower without its records for a while. That is not worthwhile for
+    /// a log smaller than `min_cleaning_step_bytes`, so the follower then refuses.
     pub(crate) fn accepts_snapshot_replacing_log(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.min_cleaning_step_bytes()
     }
 
-    /// Returns the size of the smallest step of cleaning, in bytes. A log file that is smaller than this is never
-    /// sealed early.
+    /// Returns the size of the smallest step of log cleaning, in bytes. The newest log file is never closed early for
+    /// cleaning while it is smaller than this.
     pub(crate) fn min_cleaning_step_bytes(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
@@ -309,8 +313,8 @@ impl DiskSpace {
         self.own_spare_bytes(purpose).min(*self.of_majority.lock())
     }
 
-    /// Returns how many bytes this node's disk has left for `purpose`. The bytes set aside for the next snapshot
-    /// (`promised_bytes`) are included only for topic changes, such as deletions, and for replication.
+    /// Returns how many bytes this node's disk has left for `purpose`. Only topic changes (such as deletions) and
+    /// replication are allowed to use the space set aside for the next snapshot (`promised_bytes`).
     fn own_spare_bytes(&self, purpose: WritePurpose) -> u64 {
         if self.log.has_disk_space() {
             return UNLIMITED;

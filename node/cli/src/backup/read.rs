@@ -1,5 +1,5 @@
-//! Reads a backup up to a given moment, either from a single file or from a base and the pieces after it. Used for both
-//! restoring and verifying.
+//! Reads a backup up to a given moment, to restore or to verify it. The backup is either a single file, or a full
+//! backup (a *base*) followed by incremental ones (*pieces*).
 
 use std::{
     collections::VecDeque,
@@ -21,7 +21,8 @@ use super::{
     time_text,
 };
 
-/// Limits for the pieces that are fetched at the same time: their number, and their total size.
+/// Limits on the incremental parts (pieces) of a backup that are fetched at the same time: their number, and their
+/// total size.
 const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
 /// Entries without a timestamp are buffered until an entry with a timestamp follows. This constant limits the total
@@ -100,7 +101,7 @@ pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: ListedPie
     Ok(piece)
 }
 
-/// Reads pieces in their order, several at a time.
+/// Reads the pieces (incremental parts) of a backup. Fetches several at a time, but returns them in order.
 pub(super) fn read_pieces(
     store: &Store,
     cluster_id: ClusterId,
@@ -145,19 +146,21 @@ pub(super) fn continuation(piece: Piece, last: Option<&Entry>) -> Option<Vec<Ent
         .then_some(entries)
 }
 
-/// The entries of a backup, up to a moment.
+/// Reads the log entries of a backup, up to the point given by `until`.
 pub(crate) struct Entries<'a, R> {
     base: Reader<R>,
     is_in_base: bool,
     pieces: Box<dyn Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> + 'a>,
-    /// The unread entries of the current piece. `time_us` is the time of the current piece or base.
+    /// The unread entries of the backup's current piece (incremental part). `time_us` is the time of that piece, or of
+    /// the full backup while that is being read.
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
     until: Until,
     /// `ahead` buffers the entries that were read but not returned yet. `last` is the most recently read entry.
     ahead: VecDeque<Entry>,
     last: Option<Entry>,
-    /// The index of the first entry that was returned although its time is not known yet.
+    /// Entries without a time can be returned before it is certain that they precede `until`. This is the index of the
+    /// first such entry that is still uncertain.
     unconfirmed: Option<u64>,
     has_ended: bool,
 }
@@ -262,9 +265,10 @@ impl<R: Read> Entries<'_, R> {
         }
     }
 
-    /// Returns the next entry if its time is known to be at most `us`. Some entries have no time, such as a deletion by
-    /// retention. An entry without a time counts as early enough if a later entry, or the end of its piece, is not
-    /// after `us`.
+    /// Returns the next entry if its time is known to be at most `us`.
+    ///
+    /// Some entries have no time, such as a deletion by retention. They count as early enough if a later entry has a
+    /// time of at most `us`, or if their piece of the backup ends by then.
     fn read_until(&mut self, us: i64) -> anyhow::Result<Option<Entry>> {
         let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
         while !is_ready {
@@ -360,9 +364,9 @@ impl Catalog {
             .filter(|base| reaches(self.last_restorable_moment(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // Also try the first base that ends at or after the wanted entry. A base contains all log entries since its
-            // cut (the start of its log). If the wanted entry is among them, the restore can stop in the middle of that
-            // base.
+            // Also try the first full backup (base) that ends at or after the wanted entry. A base contains all entries
+            // that the log still had when the base was taken. If the wanted entry is among them, the restore can stop
+            // in the middle of that base.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {

@@ -25,8 +25,8 @@ use self::{
 
 /// The maximum size of a lesson's file. It is limited because every gateway embeds the files.
 const MAX_FILE_BYTES: usize = 128_000;
-/// The nodes and the gateway use this phrase to report that discarding an entry was harmless. It must not appear in a
-/// deliberately broken run.
+/// The nodes and the gateway use this phrase to report that discarding a log entry was harmless. In a run with a
+/// deliberate bug, that claim can be false, so the phrase must not appear.
 const HARMLESS_DISCARD_PHRASE: &str = "publisher got an OK";
 
 /// Record the lessons, and check that each run has its ending

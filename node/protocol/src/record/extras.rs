@@ -44,7 +44,7 @@ const FLAG_REVOCATION: u64 = 1 << 14;
 const FLAG_JOB_OP: u64 = 1 << 15;
 const FLAG_RESTORED: u64 = 1 << 16;
 
-/// When a delayed record is added to its topic.
+/// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delay {
     /// After this many milliseconds of the cluster's running time.
@@ -95,7 +95,7 @@ pub struct Extras {
     pub revocation: Option<Box<Revocation>>,
     /// Job data or an operation on individual jobs, such as a new job's options or a cancellation. Needs log format 5.
     pub job_op: Option<Box<JobOp>>,
-    /// Set if the record belongs to the restore of a topic. It needs log format 5.
+    /// Set if the record was written to restore a topic from a backup. Needs log format 5.
     pub restored: Option<Box<Restored>>,
 }
 

@@ -41,7 +41,7 @@ class Ended:
 
 
 class Running:
-    """A running attempt, as seen by the `Lease` that extends and answers its job."""
+    """A running attempt at a job. The job's `Lease` uses this object to wait for the attempt or to stop it."""
 
     #: Ends it by force, if it runs in a process.
     kill: Callable[[], Awaitable[None]] | None = None

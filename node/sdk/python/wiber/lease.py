@@ -121,8 +121,9 @@ class Lease:
         self._shift.forget(self)
 
     async def _fall_asleep(self, journal: Journal) -> None:
-        """Puts the job to sleep after its handler has ended, if the wait or join was written with `--stay`. If the
-        wait or join is over by now, gives the job back so that it runs again.
+        """Puts the job to sleep once its handler has ended. This is needed if the job's wait was stored with
+        `--stay`, which leaves the job with this worker. If the wait is already over, gives the job back so that
+        it runs again.
         """
         try:
             await journal.sleep()
@@ -157,8 +158,9 @@ class Lease:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
-                # The loop checks the job's age again, because the process could have frozen before reading this answer.
-                # Double the allowed age in each round, so that a slow cluster cannot block the start for ever.
+                # The job is confirmed as of `asked`. The next round checks how long ago that was, because the process
+                # could have frozen before it read this answer. Allow twice as long each round, so that a slow cluster
+                # cannot block the start for ever.
                 self._confirmed, patience = asked, 2 * patience
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
@@ -169,8 +171,10 @@ class Lease:
         return False
 
     async def _work(self) -> Ended:
-        """Runs the handler. Returns an error if the job must go back to the queue. The caller must always answer
-        the job. Otherwise the node keeps it assigned to this worker for `max_run`.
+        """Runs the handler. The outcome contains an error if the job must go back to the queue.
+
+        The caller must always report the outcome to the node. Otherwise the job stays assigned to this worker
+        for `max_run`.
         """
         try:
             async with self._shift.places:
@@ -227,8 +231,8 @@ class Lease:
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
-            # Fail the worker, unless the program's own loop is still running and is merely blocked. In that case the
-            # program could not react to the failure, and its loop might recover.
+            # Fail the worker. The exception is a handler on the program's own event loop, if that loop is blocked but
+            # still running: the program could not react to the failure, and the loop might recover.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):
@@ -254,13 +258,13 @@ class Lease:
                 except WiberError as error:
                     log.debug("cannot extend %s: %s", self._name, error)
                     if isinstance(error, Refused) and error.code == "cancelled":
-                        # Stop the handler, but keep extending the job, so that it keeps its key and its unique name
-                        # until the handler has ended.
+                        # Stop the handler, but keep extending the job's deadline. The job must not release its key and
+                        # its unique name until the handler has ended.
                         job._stop(JobCancelled("the job was cancelled"))
                         await self._kill_if_asked()
                         continue
-                    # Remember that the receipt has expired, but do not stop the handler yet. During the next pause, the
-                    # job may be redelivered to this worker with a new receipt.
+                    # Remember that the receipt has expired, but do not stop the handler yet. Before the next extension
+                    # is due, the job might be redelivered to this worker with a new receipt.
                     expired = receipt if refusals.ends_delivery(error, job.topic) else None
 
     async def _kill_if_asked(self) -> None:
@@ -279,7 +283,9 @@ class Lease:
             warn_once(f"a job of {self.job.topic} is cancelled, but only a worker with --processes can kill it")
 
     def _ending(self, result: Encoded | str | None, count: int) -> bytes:
-        """Returns the command that ends the job, without the further messages that follow it."""
+        """Returns the command that ends the job. It announces `count` messages to publish with it, but the caller
+        must append those.
+        """
         job = self.job
         if result is None:
             return line(f"BATCH {count} --ack" if count else "ACK", job.topic, GROUP, receipt=self.receipt)
@@ -288,7 +294,9 @@ class Lease:
         return line("DONE", job.topic, len(body), receipt=self.receipt, **options) + body + b"\n"
 
     async def _finish(self, result: Encoded | str | None) -> BaseException | None:
-        """Ends the job together with its messages. Returns an error if the job must be given back instead."""
+        """Acknowledges the job and publishes its messages in one step. Returns an error if the job must go back to
+        the queue instead.
+        """
         job, further, waits_since = self.job, self.job._finish.messages if self.job._finish else [], None
         older: compat.Finish | None = None
 
@@ -344,7 +352,8 @@ class Lease:
                 await self._cluster.ask(command, older=older)
                 return
             except Refused as error:
-                # If an older node does not know the option that names the join, answer again without it.
+                # An older node refuses the option that says which wait for child jobs has failed. In that case, report
+                # the failure again without the option.
                 if not (error.code == "usage" and isinstance(answer, Failure) and answer.join):
                     raise
                 answer.join = None

@@ -58,8 +58,8 @@ impl Reader<'_> {
             Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
             Err(CommandError::Publish(wrong)) => return self.refuse_message(wrong, lines).await,
             Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
-            // Any other command inside a batch is an error that ends the connection. The end of the batch is now
-            // unknown, and its remaining parts must not be stored as separate messages.
+            // A batch can contain only the commands above. Any other command ends the connection, because the end of
+            // the batch is then unknown, and its remaining parts must not be stored as separate messages.
             _ if self.batch.is_some() => return self.close_with_error(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => return self.close_with_error(error).await,
             Err(CommandError::Line(error)) => {
@@ -90,8 +90,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Waits for the earlier commands that must take effect before `command`. Then submits the writer's collected
-    /// records, unless `command` can share their submission.
+    /// Waits for the earlier commands that must take effect before `command`. Then submits the records collected so
+    /// far, unless `command` can be submitted together with them.
     pub(super) async fn await_earlier_commands(&mut self, command: &Command<'_>) -> Option<()> {
         if self.batch.is_some() {
             return Some(());
@@ -145,8 +145,8 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Records the pending effect of the last command, so that later writes wait for it. If the command is still in the
-    /// writer, its reply is not queued yet, so the effect is recorded under the next reply's number.
+    /// Notes what the last command will affect, so that later writes wait for it. The effect is stored under the number
+    /// of the command's reply. If the command has not been submitted yet, that is the next reply to be queued.
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
@@ -154,8 +154,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Passes a request that does not use the writer to the responder. Records the request's pending effect, so that
-    /// later writes cannot overtake it.
+    /// Passes a request to the responder, the task that answers the client in order. This is for requests that bypass
+    /// the session's writer. Notes what the request will affect, so that later writes cannot overtake it.
     async fn pass_request_to_responder(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
         let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
         if text.len() > LONG_COMMAND_BYTES && !keeps_little {
@@ -249,8 +249,8 @@ impl Reader<'_> {
                 group,
                 request,
             }) => match request {
-                // Open the batch even if the `Finish` is refused. Otherwise the messages that follow it would be stored
-                // as separate publishes.
+                // `Finish` acknowledges a job together with the messages that follow. Open their batch even if `Finish`
+                // is refused. Otherwise they would be stored as separate publishes.
                 WorkRequest::Finish { receipt, count } => {
                     let finish = self.writer.check_finish((topic, group), receipt).await;
                     self.open_batch(count, Some(finish.map_err(refusals::write_error_line)));
@@ -281,8 +281,8 @@ impl Reader<'_> {
     /// commit.
     async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
         self.submit().await?;
-        // Begin the pull early only if the responder's queue is almost empty. A longer queue can mean that the client
-        // is not reading its answers. An early pull would then be assigned jobs that the client never receives.
+        // Begin the pull early only if almost no answers are waiting to be sent. If many are waiting, the client might
+        // have stopped reading, and would never receive the jobs that the pull takes.
         let is_next = self.replies.capacity() + 1 >= PENDING_REPLIES;
         let begun = if is_next {
             self.session.begin_pull(&key, max).await
@@ -387,7 +387,7 @@ impl Reader<'_> {
         self.end_with(PendingReply::Line(error_line(error))).await
     }
 
-    /// Refuses an open batch, sends a last answer and ends the connection.
+    /// Refuses the unfinished batch, if there is one. Then sends a last answer and ends the connection.
     pub(super) async fn end_with(&mut self, answer: PendingReply) -> NextAction {
         match self.close_batch().await {
             Some(()) => finish_if_sent(self.reply(answer).await),
@@ -396,9 +396,9 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether `command` can be submitted together with the records in the writer. Batches are submitted separately
-/// from other writes. The reason is that a full disk makes the node refuse a whole submission, so a batch could cause
-/// the refusal of an acknowledgement.
+/// Returns whether `command` can be submitted together with the records collected so far. Atomic batches are never
+/// submitted with other writes: on a full disk the node refuses a submission as a whole, so a batch could get an
+/// acknowledgement refused.
 fn may_share_submission(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
         Command::Work(WorkCommand {

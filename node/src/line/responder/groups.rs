@@ -1,5 +1,5 @@
-//! Answers the consumer-group commands that run in the responder. The connection's writer handles the other group
-//! commands.
+//! Handles some of the consumer-group commands in the responder, the task that answers a connection's commands in
+//! order. The other group commands go to the connection's writer.
 
 use std::{pin::pin, time::Duration};
 
@@ -128,8 +128,8 @@ impl Responder<'_> {
         Reply::Pong.write(&mut self.out);
     }
 
-    /// Answers `HOLD` or `TAKEN`. `change` applies the command to the membership, and returns whether the node extends
-    /// the deadlines of the member's records.
+    /// Answers `HOLD` or `TAKEN`. `change` applies the command to the group member. It returns whether the node now
+    /// extends the deadlines of the member's records on the member's behalf.
     pub(super) fn answer_hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
         match self.membership(&key.topic, &key.name) {
             Ok(found) => {
@@ -149,8 +149,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Sends the pending answers, and then waits until this connection's nacks, drains and leaves are committed. Those
-    /// commands are answered before their commit.
+    /// Sends the pending answers, and then waits until this connection's commands to nack a job, or to drain or leave a
+    /// group, are committed. The node answers those commands without waiting for their commit.
     pub(super) async fn await_member_changes(&mut self) -> Result<(), Disconnected> {
         if std::mem::take(&mut self.has_member_changes) {
             Box::pin(self.wait(self.session.await_member_changes())).await?;
@@ -192,8 +192,8 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // The pull shares a commit with the worker's previous command, but its job can be read only after one yield to
-        // the scheduler. Yield here, before flushing, so that the previous command's answer and the job are sent in one
+        // If the pull was committed together with the worker's previous command, its job becomes ready after one yield
+        // to the scheduler. So yield before flushing. The previous command's answer and the job are then sent in one
         // write.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;

@@ -1,4 +1,5 @@
-//! Applies changes to streams and their consumers, and updates the affected topics and sweeps.
+//! Applies changes to streams and their consumers. Also updates the affected topics, and the deletions that are still
+//! in progress there (sweeps).
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! One consumer: a group, or a NATS consumer.
+//! One consumer: a group, or a NATS consumer. This file only assembles the consumer's parts.
 //!
-//! This file only assembles the parts. A consumer limits the number of its pending jobs, not the range of their offsets, so
-//! one stuck job does not block the others.
+//! One stuck job does not block the others, because a consumer limits only how many jobs are pending, not how far apart
+//! their offsets are.
 
 mod check;
 mod form;
@@ -45,7 +45,7 @@ pub struct Consumer {
     /// entry that created it.
     pub id: u64,
     pub kind: Kind,
-    /// The log entry that last defined the consumer.
+    /// The index of the log entry that last set the consumer's definition.
     pub revision: u64,
     pub definition: Arc<ConsumerDefinition>,
     pub(super) format_rules: FormatRules,
@@ -65,8 +65,8 @@ pub struct Consumer {
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
-    /// The job events that the current change to this consumer has produced. They are later applied to the queue's
-    /// cards. Empty when no change is in progress.
+    /// The job events that the current change to this consumer has produced. They are later applied to the stored state
+    /// of each job (its `Card`). Empty when no change is in progress.
     pub(super) reports: Vec<CardReport>,
 }
 
@@ -83,8 +83,8 @@ pub(super) struct DeliveryTiming {
 }
 
 impl Consumer {
-    /// Creates a NATS consumer that follows the rules of log format 2. Consumers that are not replicated use these
-    /// rules.
+    /// Creates a NATS consumer that follows the rules of log format 2. Those rules also apply to all consumers that are
+    /// not replicated.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
         let mut consumer = Self::new_of_kind(Kind::Nats, FormatRules::Format2, id, definition, start);
         consumer.nats.created_us = created_us;
@@ -125,8 +125,8 @@ impl Consumer {
         &self.pending
     }
 
-    /// Returns the topic that this consumer reads. Includes the dead-letter topic if pending jobs need its records.
-    /// `key` is the consumer's own key.
+    /// Returns where this consumer finds its records: its topic, plus the dead-letter topic if some pending jobs are
+    /// read from there. `key` identifies this consumer.
     pub(crate) fn source<'a>(&self, key: &'a Key, topics: &'a Topics) -> RecordSource<'a> {
         static EMPTY_TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
         let dead = self
@@ -171,7 +171,8 @@ impl Consumer {
         self.pending.max_attempts_of(self.pending.get(&offset)?)
     }
 
-    /// For the redriven or parked job at `offset`, returns the offset of its copy in the dead-letter topic.
+    /// Returns the offset of the dead letter of the job at `offset`. A pending job has one if it was redriven, or if it
+    /// is parked (dead, but still blocking its key).
     pub fn dead_letter_offset(&self, offset: u64) -> Option<u64> {
         self.pending.dead_letter_offset(offset)
     }

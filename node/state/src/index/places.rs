@@ -18,9 +18,9 @@ pub struct SegmentTables {
 /// The result of [`crate::State::entry_note`], which looks up the [`EntryNote`] of a log entry.
 #[derive(Clone, Debug)]
 pub enum EntryNoteLookup {
-    /// The entry's `EntryNote`, found in memory.
+    /// The `EntryNote` of the log entry is in memory, so no further search is needed.
     Here(EntryNote),
-    /// The note is in the tables of this sealed segment.
+    /// The entry's `EntryNote` must be looked up in the tables of this sealed index segment.
     IndexSegment(SegmentTables),
     /// The entry is not applied yet. Its records will have Lamport times after `lamport`.
     Beyond { lamport: u64 },

@@ -1,5 +1,5 @@
-//! A *leader task* is a message that the leader must publish to a stream. The state cannot store the message by itself,
-//! because applying the log cannot add a record.
+//! Messages that the replicated state needs to add to a stream. The state cannot add a record by itself, so it asks the
+//! leader to publish the message. Such a request is a *leader task*.
 //!
 //! The published message names its task, and applying the message removes that task. If another leader publishes the
 //! message again, the task is gone. So the message is stored exactly once.
@@ -18,9 +18,11 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// Maximum number of advisories that wait to be stored. Further advisories are not stored. The other kinds of tasks
-/// need no limit of their own, because each of them belongs to a row of a topic's table (`table.rs`), and rows are
-/// already limited.
+/// Maximum number of advisories (NATS event notifications) that wait for the leader to store them. Further ones are not
+/// stored.
+///
+/// The leader's other kinds of tasks need no limit. Each belongs to a row of a topic's table (`table.rs`), and the
+/// number of rows is already limited.
 const MAX_ADVISORIES: usize = 1_000_000;
 
 /// Identifies a leader task: `(stream name, task kind, number)`. See [`wiber_protocol::stream_op::Fulfilment::number`].
@@ -39,7 +41,7 @@ pub enum LeaderAction {
         offset: u64,
         due_us: i64,
     },
-    /// Publish a marker, because the last message of this subject has expired.
+    /// Publish a marker message that tells readers that the last message of this subject has expired.
     Marker(Arc<str>),
     Advisory(Box<Advisory>),
 }
@@ -143,8 +145,8 @@ impl Streams {
         self.tasks.by_name.insert(name, task);
     }
 
-    /// Adds a task to publish a marker, if the stream uses markers and the last message of the subject `key` has
-    /// expired.
+    /// If no message of the subject `key` is left after an expiry, asks the leader to publish a marker message that
+    /// tells readers so. Does nothing unless the stream uses such markers.
     pub(crate) fn queue_expiry_marker(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
         let rules = self.get(name).map(|stream| stream.definition.rules);
         let is_gone = || {
@@ -157,8 +159,11 @@ impl Streams {
         }
     }
 
-    /// Removes the leader task that `record` names, if any, and adds a repeating schedule's next run. Returns false
-    /// only if that task is already gone, or is a schedule whose message was deleted.
+    /// Marks a task of the leader as done if `record` was published to carry it out. If the task is a repeating
+    /// schedule, adds its next run.
+    ///
+    /// Returns false if the task is obsolete: it is already gone, or its schedule's message was deleted. A record that
+    /// carries out no task returns true.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

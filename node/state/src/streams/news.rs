@@ -18,8 +18,8 @@ pub enum StreamEvent {
 }
 
 impl Streams {
-    /// Emits an advisory, from log format 3 on. If a stream captures the advisory's subject, also adds a leader task
-    /// that stores the advisory in that stream.
+    /// Emits an advisory (a NATS event notification), from log format 3 on. If a stream captures the advisory's
+    /// subject, also adds a task for the leader to store the advisory in that stream.
     pub(crate) fn add_advisory(
         &mut self,
         kind: AdvisoryKind,

@@ -198,7 +198,7 @@ fn a_queue_that_is_made_anew_finds_the_priorities_that_its_filter_selects() {
     }
     queue.apply_group_action(GroupAction::Delete, record("t", |_| ()));
     queue.configure_group(|group| group.keys = Some("a".into()));
-    // Pull twice, because a new filter takes effect only with the first request.
+    // Pull twice, because the group's new key filter takes effect only once the first pull arrives.
     assert_eq!([queue.pull(2), queue.pull(2)].concat(), [14, 1]);
 }
 

@@ -22,7 +22,7 @@ pub struct Totals {
     pub limited_records: u64,
     /// The estimated number of unfinished jobs in the topics with `retention: done`.
     pub open_jobs: u64,
-    /// The number of job results that are stored in `results.<queue>` topics ("released" results).
+    /// The number of job results that are stored in `results.<queue>` topics, rather than with their jobs.
     pub results: u64,
     pub(crate) weight: u64,
     pub(crate) encoded_bytes: u64,
@@ -46,11 +46,13 @@ pub(super) struct Summary {
     pub totals: Totals,
     /// The topics whose records expire, by the time of the next expiry.
     pub due: BTreeSet<(u64, Arc<str>)>,
-    /// The topics whose records expire by cluster time, sorted by their next expiry. The times in this set include the
-    /// cluster's total downtime. Subtract the downtime to compare them with the times in `due`, which use the
-    /// replicated clock.
+    /// The topics whose records expire by cluster time, sorted by their next expiry.
+    ///
+    /// Cluster time keeps running while the cluster is down, but the replicated clock, which `due` uses, does not. So
+    /// subtract the cluster's total downtime from these times before you compare them with those in `due`.
     pub aged: BTreeSet<(u64, Arc<str>)>,
-    /// The topics that keep done records, sorted by when their next done record is due for deletion.
+    /// The topics that keep the records of finished jobs for a while, sorted by when the next such record is due for
+    /// deletion.
     pub done: BTreeSet<(u64, Arc<str>)>,
     /// The `results.<queue>` topics that hold job results, sorted by when their oldest result was stored.
     pub results: BTreeSet<(u64, Arc<str>)>,
@@ -65,8 +67,9 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn from_topic(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.next_expiry_ms(), topic.uncounted_downtime_ms());
-        // Do not count the records of the hidden topic of job notes. Do count those of the hidden topic of read
-        // markers: older versions treat read markers as ordinary records, and all versions must compute the same count.
+        // Do not count the records of the hidden topic with the jobs' results and errors. The hidden topic of read
+        // markers does count, because older versions treat its records as ordinary ones, and all versions must compute
+        // the same count.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

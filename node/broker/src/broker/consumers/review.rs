@@ -14,7 +14,8 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The pause after a review, per running consumer task. With more tasks a review costs more, so it runs less often.
+/// The pause between two passes over all consumer tasks is this long for each running task. With more tasks a pass
+/// costs more, so it runs less often.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// A guard that clears the broker's port and consumers on drop. The port and the consumers hold references back to the

@@ -146,8 +146,8 @@ impl CoordinatorTask {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
-            // Do not end while a plan is being committed. The plan's result must first be stored in the group's
-            // history, so that the next coordinator can see which records were never sent.
+            // Do not end while a delivery plan is being committed. Its result must first be stored in the group's
+            // history, so that the next coordinator task can see which records were never sent.
             if self.is_unused() && requests.is_empty() && in_flight.is_none() {
                 return None;
             }
@@ -238,8 +238,8 @@ impl CoordinatorTask {
         let Some(view) = self.proposer.view(&state) else {
             return CheckOutcome::NoSuchGroup;
         };
-        // Refresh the saved generation, which counts how often a topic of this name was deleted. The saved value can be
-        // too high, because the count is reset to 0 when the state drops its entry for the deleted topic.
+        // Refresh the saved generation: the number of times that a topic of this name was deleted. The state resets
+        // that number to 0 when it forgets the deleted topic, so the saved value can be too high.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.end_finished_deliveries(now, view);
         if !may_plan || now < self.retry_at {
@@ -370,8 +370,9 @@ impl CoordinatorTask {
         self.report_skips();
     }
 
-    /// Tells the members which records retention deleted. Do not call this while a plan waits to be committed. A
-    /// member's channel holds only one message, so a skip report would leave no space for the plan's records.
+    /// Tells the members which records were deleted by retention. Do not call this while a delivery plan waits to be
+    /// committed: a member's channel holds only one message, so this report would leave no space for the planned
+    /// records.
     fn report_skips(&mut self) {
         for slot in self.members.values_mut() {
             if slot.skipped.is_some() && slot.is_ready() {

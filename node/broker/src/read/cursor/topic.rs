@@ -166,9 +166,8 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // Clear `created_index` if the cursor is still at offset 1. At that offset, `query` does not check for a
-        // recreated topic, so the value can be outdated. After the skip, `query` does check, and an outdated value
-        // would fail the next read.
+        // At offset 1, `query` does not check whether the topic was created again, so `created_index` can be outdated.
+        // Clear it in that case. Otherwise the next read, which does check, would fail.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }
@@ -214,8 +213,8 @@ impl TopicCursor {
         Ok(Some(page))
     }
 
-    /// Selects the next records and finds their log entries. `None` if there are no records, if cleaning has moved
-    /// them, or if their index is not in memory.
+    /// Selects the next records and finds their log entries. Returns `None` if there are no records, if log cleaning
+    /// has moved them, or if finding them would require reading the index from disk.
     fn next_entries(&self, replica: &Replica) -> Option<(Selection, Vec<Position>)> {
         let state = replica.state.read();
         let unread = state.select(&self.query()).filter(|unread| !unread.is_empty())?;

@@ -39,8 +39,8 @@ pub struct JobResult {
     /// Where to store the result in the topic `results.<queue>`. Set only if the job's producer expects the result
     /// there.
     address: Option<ResultOwner>,
-    /// Whether this result is a copy for a parent job, made from a message that the worker sent to `results.<queue>`.
-    /// Such a copy is stored even if it is empty.
+    /// Whether this is a child job's result that was copied for its parent. The original is a message that the worker
+    /// sent to `results.<queue>`. A copy is stored even if it is empty.
     is_copy: bool,
 }
 
@@ -81,8 +81,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns where to store the result in `results.<queue>`, if the job's producer expects it in that topic. Returns
-    /// `None` if the result belongs with the job itself.
+    /// Returns where to store a job's result, if the job's producer expects it in the topic `results.<queue>`. Returns
+    /// `None` if the result is to be stored with the job instead.
     async fn results_topic_address(
         &self,
         key: &Key,
@@ -240,7 +240,7 @@ impl Writer {
         })
     }
 
-    /// Adds a finish that publishes no further messages: only the job's acknowledgement and its result.
+    /// Adds a job's acknowledgement and its result, for a job that publishes no messages when it ends.
     pub fn acknowledge(&mut self, finish: Finish) {
         self.add_answer(&finish.key, finish.receipt, Verdict::Ack);
         self.add_result(finish);
@@ -252,9 +252,9 @@ impl Writer {
             .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
-        // Attach the join's name to the error only if the log has `FLOWS_FORMAT` or a later format. With an earlier
-        // format, the leader can run an older release. That leader would count the name towards the error's size, and a
-        // full disk accepts only small errors.
+        // `join` names the wait for child jobs that made this attempt fail. Attach it to the error only from
+        // `FLOWS_FORMAT` on. Before that format, the leader might run an older release, which counts the name towards
+        // the error's size. On a full disk, it could then refuse the error as too large.
         let format = self.session.log_format().await?;
         let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
@@ -265,8 +265,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the job's result as a note, which is a record in a hidden topic. Skips an empty result, unless the producer
-    /// expects the result in `results.<queue>` or the result is a copy for the job's parent.
+    /// Adds the job's result as a record in a hidden topic (a *note*).
+    ///
+    /// An empty result is skipped, with two exceptions: the producer expects it in `results.<queue>`, or it is a copy
+    /// for the job's parent.
     pub(super) fn add_result(
         &mut self,
         Finish {
@@ -278,8 +280,8 @@ impl Writer {
         }
     }
 
-    /// Adds a note with an attempt's error. The note gets `HEADER_ERROR_KIND` even if `kind` is `None`, because that
-    /// header marks the note as an error rather than a result.
+    /// Adds an attempt's error as a *note*: a record in the hidden topic that also stores job results. The header
+    /// `HEADER_ERROR_KIND` distinguishes an error from a result, so it is set even if `kind` is `None`.
     pub(super) fn add_error(
         &mut self,
         queue: &Arc<str>,

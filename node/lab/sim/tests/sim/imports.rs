@@ -67,8 +67,8 @@ async fn run_copy_pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>
         let after = source.last().map_or(0, |message| message.sequence);
         let (mut last, known) = (after, source.len());
         source.extend((0..20).map(|_| {
-            // Use no gaps with this mutant, because a repeated gap would make the nodes panic before their copies can
-            // be compared.
+            // With this deliberate bug, leave no gaps between the sequence numbers. Importing a gap twice would make
+            // the nodes panic before their copies can be compared.
             let kinds = if mutant::is_broken(Mutant::ImportNotFenced) {
                 1
             } else {

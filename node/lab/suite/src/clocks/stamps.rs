@@ -28,7 +28,7 @@ struct Stamp {
     sent_us: i64,
     /// When the message was acknowledged, by this process's clock.
     acknowledged_us: i64,
-    /// The record's timestamp by the clock of the node's machine.
+    /// The record's timestamp, as read from the uncorrected wall clock of the node's machine.
     ts_us: i64,
     /// The record's timestamp in cluster time.
     corrected_us: i64,
@@ -139,12 +139,12 @@ struct StampComparison {
     pairs: usize,
     /// The number of pairs whose cluster times agree within their error bounds.
     comparable: usize,
-    /// The number of pairs whose uncorrected clock times agree within the same bounds. This number should be low,
-    /// because the nodes' clocks are wrong on purpose.
+    /// The number of pairs whose timestamps would be within the error bounds even without the correction to cluster
+    /// time. This number should be low, because the nodes' clocks are wrong on purpose.
     comparable_raw: usize,
     /// The largest disagreement between two cluster times, in microseconds.
     largest_us: i64,
-    /// The smallest sum of the two error bounds of a pair, in microseconds.
+    /// The smallest tolerance of any pair, in microseconds. A pair's tolerance is the sum of its two error bounds.
     least_bounds_us: i64,
 }
 
@@ -189,7 +189,8 @@ fn outside_range_us(earlier: &Stamp, later: &Stamp, time_us: impl Fn(&Stamp) -> 
 }
 
 /// For each pair of consecutive messages, returns how much the interval between their timestamps differs from the
-/// interval between their send times. This figure has no target, because it includes the delays of the messages.
+/// interval between their send times. The result does not decide whether the check passes, because it also includes the
+/// messages' time in transit.
 fn deviations_from_send_times(stamps: &[Stamp]) -> Latencies {
     let mut besides = Latencies::default();
     for pair in stamps.windows(2) {
@@ -204,7 +205,8 @@ fn deviations_from_send_times(stamps: &[Stamp]) -> Latencies {
 mod tests {
     use super::*;
 
-    /// Returns two records whose cluster times are `apart_us` apart. The true time between them is 1,600 to 2,500 µs.
+    /// Returns two records whose timestamps in cluster time differ by `apart_us`. Their send and acknowledgement times
+    /// show that they were really stored 1,600 to 2,500 µs apart.
     fn pair(apart_us: i64, bounds_us: [Option<i64>; 2]) -> [Stamp; 2] {
         let stamp = |sent_us, acknowledged_us, corrected_us, bound_us| Stamp {
             sent_us,

@@ -60,8 +60,8 @@ impl<'a> OutgoingDelivery<'a> {
 /// Returns the reply subject of a delivery. Clients parse the message's metadata from this subject. `remaining` is the
 /// number of new messages after this one.
 ///
-/// The timestamp's last three digits (the nanoseconds) encode `receipt_id`. This id identifies the consumer in a
-/// finish, where the client acknowledges the delivery together with a new message.
+/// The timestamp's last three digits (the nanoseconds) encode `receipt_id`, which identifies the consumer. The id is
+/// needed when a client acknowledges the delivery and publishes a new message in one atomic step.
 pub(super) fn ack_subject(
     (stream, consumer): (&str, &str),
     receipt_id: u64,

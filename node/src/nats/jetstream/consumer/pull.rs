@@ -55,7 +55,7 @@ pub(super) struct FlowControl {
     pub number: u64,
     /// The bytes that were sent and not confirmed.
     pub bytes: usize,
-    /// Set while a confirmation request is outstanding: the number of `bytes` that the confirmation will cover.
+    /// While the client has not answered a flow-control request: how many of `bytes` its answer will confirm.
     pub requested: Option<usize>,
 }
 
@@ -74,8 +74,8 @@ pub(super) struct Pull {
     pub expires: Option<Instant>,
     /// The interval of heartbeats, and the time of the next one.
     pub heartbeat: Option<(Duration, Instant)>,
-    /// `(queue group, is_shared)` for a push consumer, and `None` for a pull. The queue group is empty if there is
-    /// none. `is_shared` is true if the consumer exists on all nodes.
+    /// `None` for a pull. For a push consumer, the name of its NATS queue group (empty if it has none), and whether the
+    /// consumer exists on all nodes.
     pub group: Option<(String, bool)>,
     pub flow: Option<FlowControl>,
     /// The request's sequence number: the value of [`super::pulls::Pulls::added`] before this request was added.

@@ -1,9 +1,11 @@
 //! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the
 //! state. This applies from log format 4 on.
 //!
-//! Each cut of the log removes the errors that workers have reported for deleted records. An erasure also removes keys.
-//! If all records with a pending job's key are deleted, the job ends, unless it is on a worker. Ending the job unlocks
-//! its key. That cannot change the order of deliveries, because no stored record is waiting for the key.
+//! The errors that workers have reported for deleted records are removed whenever the start of the log is deleted (a
+//! *cut*). Keys are removed only by an erasure.
+//!
+//! If all records with a pending job's key are deleted, the job ends, unless a worker has it. This unlocks the key. The
+//! order of deliveries cannot change, because no stored record is waiting for that key.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -25,7 +27,7 @@ struct LeftoverTexts {
     errors: Vec<u64>,
     /// The offsets of the pending jobs that still store a key although all records of that key are deleted.
     jobs: Vec<u64>,
-    /// The unlocked keys that the backlog still lists although all their records are deleted.
+    /// The keys that the backlog still lists as ready for their next delivery, although all their records are deleted.
     keys: Vec<Arc<str>>,
     /// The offset at which the next step begins, or `None` if this consumer is finished.
     rest: Option<u64>,
@@ -76,7 +78,8 @@ impl Consumers {
                 });
             }
             if let Some(count) = lanes {
-                // Lanes are named after keys, so the lanes of deleted records must be removed, too.
+                // A lane (a subqueue of jobs) is named after its jobs' keys. Rebuild the lanes, so that no lane name
+                // keeps the key of a deleted record.
                 self.edit(&key, env, |consumer, context| {
                     if consumer.backlog.has_lanes() {
                         consumer
@@ -97,7 +100,8 @@ impl Consumers {
 
 impl Consumer {
     /// Finds the error texts and keys that this consumer still stores for deleted records. Visits up to `most` pending
-    /// jobs. After the last pending job, also checks the backlog's unlocked keys.
+    /// jobs. If that reaches the last one, also checks the keys that the backlog stores for jobs that are free to
+    /// start.
     fn find_leftover_texts(&self, walk: &Erasing, most: usize, source: RecordSource<'_>) -> LeftoverTexts {
         let is_gone = |key: &str| {
             walk.with_keys
@@ -106,9 +110,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.offsets_of_key(key).is_none())
         };
-        // When erasing only errors, stop at `log_start_offset`. A job at a higher offset needs no visit, because it
-        // ends or loses its error as soon as its record is deleted. Jobs with a copy in a dead letter are the
-        // exception, so if there are any, visit all jobs.
+        // When erasing only errors, stop at `log_start_offset`: the error of a job at a higher offset is removed as
+        // soon as the job's record is deleted. That is not true of jobs that are read from a dead letter, so if there
+        // are any, visit all jobs.
         let end = if walk.with_keys || self.pending().needs_dead_letters() {
             u64::MAX
         } else {

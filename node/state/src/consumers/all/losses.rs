@@ -1,9 +1,9 @@
 //! Updates the consumers of a topic after records were deleted. This applies to NATS consumers, and from log format 4
 //! on also to groups.
 //!
-//! A deleted message must not keep its key locked or count as pending. So at the end of each entry, the consumers
-//! compare their pending messages with the deleted offsets. If the comparison is too much work for one entry, a sweep
-//! runs it shortly afterwards.
+//! A deleted message must not keep its key locked or count as pending. So after each log entry is applied, the
+//! consumers compare their pending messages with the deleted offsets. If that is too much work at once, it is done
+//! shortly afterwards in the background (a *sweep*).
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -25,8 +25,9 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// [`Consumers::update_deletion_counts`] skips a topic that has more consumers than this. It also skips a consumer that has more than
-/// `MAX_RECOUNTED_ITEMS` waiting keys, lanes and cancelled jobs. Both limits bound the work of an entry.
+/// Two limits on the work that [`Consumers::update_deletion_counts`] does for one log entry. It skips a topic with more
+/// than `MAX_RECOUNTED_CONSUMERS` consumers, and a consumer with more than `MAX_RECOUNTED_ITEMS` waiting keys, lanes
+/// and cancelled jobs.
 const MAX_RECOUNTED_CONSUMERS: usize = 16;
 const MAX_RECOUNTED_ITEMS: usize = 1_024;
 
@@ -100,10 +101,10 @@ impl Consumers {
         busy.filter(is_behind).map(|key| key.topic.clone()).collect()
     }
 
-    /// Tells the groups of a topic which of their pending records below `end` are deleted.
+    /// Tells the groups of a topic which of their pending records below the offset `end` are deleted.
     ///
-    /// Resumes at the group `next` and at `offset`. If the budget `work` runs out, updates `next` and `offset` for the
-    /// next call, and returns false.
+    /// The work can span several calls. `next` (a group's name) and `offset` say where to start. If the budget `work`
+    /// runs out, sets them to where it stopped, and returns false.
     pub(crate) fn mark_deleted_jobs_lost(
         &mut self,
         name: &Arc<str>,
@@ -149,10 +150,10 @@ impl Consumers {
         true
     }
 
-    /// Cancels the redriven jobs that a purge selects.
+    /// Cancels the jobs that match a purge and were redriven from dead letters.
     ///
-    /// Resumes at the consumer `next` and the offset [`Purge::next`]. If the budget `work` runs out, updates both for
-    /// the next call, and returns false.
+    /// The work can span several calls. `next` (a consumer) and the offset [`Purge::next`] say where to start. If the
+    /// budget `work` runs out, sets them to where it stopped, and returns false.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -206,11 +207,11 @@ impl Consumers {
         true
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` lists the purged
-    /// subjects, and the consumers also skip ahead past the purged messages.
+    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` matches the purged
+    /// subjects, and the consumers also skip past the purged messages.
     ///
-    /// Resumes at the consumer `next` and at `offset`. If the budget `work` runs out, updates `next` and `offset` for
-    /// the next call, and returns false.
+    /// The work can span several calls. `next` (a consumer's name) and `offset` say where to start. If the budget
+    /// `work` runs out, sets them to where it stopped, and returns false.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,
@@ -267,9 +268,10 @@ impl Consumers {
 }
 
 impl Consumers {
-    /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it both
-    /// before and after a request deletes records. The first call accounts for earlier losses, so that the second call
-    /// can count the request's records as cancelled and not as lost.
+    /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work.
+    ///
+    /// When a request deletes records, call this twice. The call before the deletion counts earlier deletions as lost.
+    /// The call after it can then count the request's own records as cancelled.
     pub(crate) fn update_deletion_counts(&mut self, name: &Arc<str>, topics: &Topics) {
         self.update_deletion_counts_if(name, topics, |seen, sums| seen != sums);
     }
@@ -315,8 +317,8 @@ impl Consumers {
     }
 }
 
-/// Returns two lower bounds: for the offset of the stream's first message, and for the offset of its first message that
-/// matches `subjects`.
+/// Returns the offset of the stream's first message, and the offset of its first message that matches `subjects`. Both
+/// are lower bounds: the true offsets can be higher.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
     const MAX_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;

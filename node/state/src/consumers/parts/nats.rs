@@ -1,7 +1,7 @@
-//! The state that only NATS consumers use. It stays empty in a group.
+//! The state that only NATS consumers use. In a consumer group, it stays empty.
 //!
-//! A *kept* message is neither pending nor acknowledged, for example because it has used up its attempts. The consumer
-//! still needs the record of a kept message.
+//! A message is called *kept* if it is no longer pending but was never acknowledged, for example because it has used up
+//! its attempts. The consumer still needs the record of such a message.
 
 mod turns;
 

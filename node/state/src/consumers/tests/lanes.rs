@@ -11,7 +11,7 @@ use wiber_protocol::{
 use super::*;
 
 impl GroupFixture {
-    /// Makes a group whose lanes are the first parts of the keys.
+    /// Makes a group that puts each job in a lane named after the first part of its key.
     fn with_lanes(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
         Self::in_format_4(keys, |group| {
             (group.lanes, group.ack_timeout_ms) = (Some(1), Some(86_400_000));

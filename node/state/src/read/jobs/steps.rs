@@ -23,8 +23,9 @@ use crate::{
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 const MAX_SCANNED_CHILDREN: usize = 65_536;
 const MAX_LOOKED_UP_CHILDREN: usize = 2_048;
-/// Limits the search for the cause of a blocked parent. The search examines the first `FIRST_EXAMINED_CHILDREN` open
-/// children of a join. After that, it examines only one child from each queue that it has not seen yet.
+/// Limits the search for the child that holds up a parent job. Of the unfinished children that the parent waits for,
+/// the search examines the first `FIRST_EXAMINED_CHILDREN`. Of the rest, it examines only one from each queue that it
+/// has not seen yet.
 const FIRST_EXAMINED_CHILDREN: usize = 16;
 const MAX_EXAMINED_JOBS: usize = 64;
 
@@ -49,7 +50,8 @@ impl State {
             .join()
     }
 
-    /// Returns how many children of a join are already stored, so that the parent need not send them again.
+    /// Returns how many child jobs are already stored for one of a parent's waits for children, so that the parent need
+    /// not send them again. `serial` identifies the parent job, and `join` names the wait.
     pub fn stored_child_count(&self, queue: &str, serial: u64, join: &str) -> u64 {
         let join = self
             .join_named(queue, serial, join)
@@ -65,8 +67,8 @@ impl State {
         progress.is_some_and(|progress| now_ms < progress.clock_ms + PROGRESS_PERIOD_MS)
     }
 
-    /// Returns `(step, note)` for each step of a job. The steps do not contain their values. If a step has a value,
-    /// `note` is the `(offset, size)` of the note that stores the value.
+    /// Returns each step of a job, without the step's value. Values are stored as records in a hidden topic. If a step
+    /// has a value, it is paired with the `(offset, size)` of that record.
     pub fn steps(&self, queue: &str, serial: u64) -> Vec<(JobStep, Option<(u64, u64)>)> {
         let card = self.card_at(queue, serial).unwrap_or_default();
         card.steps
@@ -88,8 +90,8 @@ impl State {
         (shown.started_ms, shown.ended_ms) = (moment(step.start_ms), step.end_ms.map(moment));
         let join = step.join().and_then(|id| self.jobs.joins.get(id));
         shown.children = join.map(|join| join.counts);
-        // For an ended join, show the time at which its last child ended. `step.end_ms` is later, because it includes
-        // the wait for a free worker to continue the handler.
+        // If the step waited for child jobs, show the time at which the last child ended. `step.end_ms` is later,
+        // because it includes the wait for a free worker to continue the handler.
         let ended = join.filter(|join| {
             join.is_complete
                 || (join.is_listed && join.have_all_children_ended() && !join.stores_children_again())
@@ -142,8 +144,8 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // A sleeping job keeps its key locked, which can block even a job without steps. So look for a blocking reason
-        // whenever the queue has sleeping jobs.
+        // A job without steps can be blocked too: by a sleeping job that keeps their common key locked. So if the queue
+        // has any sleeping jobs, always look for a blocking reason.
         let has_sleepers = self
             .consumers
             .get(&self.queue_group_key(number))
@@ -199,8 +201,8 @@ impl State {
         Some(parent)
     }
 
-    /// Finds out why `job` makes no progress. Returns `((register number, offset), cause)` for the blocked job, which
-    /// is `job` itself or one of its descendants.
+    /// Finds out why `job` makes no progress. Returns the job that is blocked, and the cause. The blocked job is `job`
+    /// itself or one of its descendants. Jobs are identified by `(queue number, offset)`.
     fn find_blocking_reason(
         &self,
         job @ (number, offset): (u64, u64),
@@ -242,8 +244,8 @@ impl State {
         found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
     }
 
-    /// Returns one page of a job's children, and a view for each child. The page does not contain the children's
-    /// results and errors. The caller loads them from the locations in the views.
+    /// Returns one page of a job's children, and a `JobView` for each child. The children's results and errors are not
+    /// included. Each `JobView` says where the caller can load them.
     pub fn children(
         &self,
         queue: &str,

@@ -1,4 +1,5 @@
-//! Tests ordering by subject, dead letters, redrive and finish with an unmodified NATS client.
+//! Tests these features with an unmodified NATS client: ordering by subject, dead letters, redrive, and acknowledging a
+//! job together with publishing its result.
 
 use super::*;
 
@@ -30,7 +31,7 @@ async fn expect_delivery(consumer: &PullConsumer, expected: (u64, i64)) -> Messa
     message
 }
 
-/// Returns the sequence of the result, or the error.
+/// Acknowledges `job` and publishes a result message in one step. Returns that message's sequence number, or the error.
 async fn finish(context: &Context, job: &Message) -> Result<u64, String> {
     let result = PublishMessage::build().header("Wiber-Ack", job.reply.as_deref().expect("a reply subject"));
     let sent = context

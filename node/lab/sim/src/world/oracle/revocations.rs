@@ -18,7 +18,7 @@ use crate::{count::Count, settings::STATE_LIMITS, topic_names::CALL_COUNTER_TOPI
 #[derive(Default)]
 pub(super) struct Revocations {
     names: BTreeSet<ConnectionName>,
-    /// The log index of each revocation of a name.
+    /// The log index at which each connection was revoked.
     indexes: Vec<u64>,
     /// The numbers of the calls that have returned success.
     succeeded: BTreeSet<u64>,
@@ -72,15 +72,16 @@ impl Revocations {
         is_refused || *record.topic == *CALL_COUNTER_TOPIC
     }
 
-    /// Returns whether the nodes could have forgotten a revocation of this connection, and so are allowed to refuse it.
-    /// This is the case if there were more revocations than the nodes remember, and the last came after the connection
-    /// was opened.
+    /// Returns whether the nodes are allowed to refuse this connection even if it was never revoked.
+    ///
+    /// The nodes remember only a limited number of revocations. Once that limit is exceeded, they cannot rule out that
+    /// a connection opened before the last revocation was revoked.
     fn may_be_forgotten(&self, sender: Sender) -> bool {
         self.indexes.len() > STATE_LIMITS.revoked_names && self.indexes.last() > Some(&sender.opened_index)
     }
 
-    /// Checks that no copy of a successful call takes effect after a later call. Calls are sequential: each begins
-    /// after the previous one has returned.
+    /// Checks that a delayed duplicate of a successful call never takes effect after a later call. Each call begins
+    /// after the previous one has returned, so their order is known.
     fn call_applied(&mut self, world: &World, index: u64, record: &Record) {
         let number = match record.extras().work_op.as_ref().map(|op| &op.action) {
             Some(WorkAction::Define { changes, .. }) => changes.max_deliveries.unwrap_or(0),

@@ -1,9 +1,10 @@
-//! The lanes of a consumer, and their settings. `max_running`, rates and priorities are also implemented with lanes. So
-//! a consumer that uses any of these has a single lane even without the setting `lanes`. A consumer that uses none of
-//! these features has no lanes.
+//! The lanes of a consumer, and their settings. A *lane* is a subqueue for the jobs whose keys begin alike.
 //!
-//! A lane is removed once it has no jobs and its last delivery has left the rate limit's window. So short-lived keys
-//! leak no memory.
+//! `max_running`, rates and priorities are implemented with lanes. So a consumer that uses any of them has one lane
+//! even without the setting `lanes`. If it uses none of these features, it has no lanes.
+//!
+//! A lane is removed once it has no jobs and its last delivery no longer counts towards the rate limit. So short-lived
+//! keys leak no memory.
 
 use std::{
     cmp::Reverse,
@@ -50,7 +51,7 @@ pub(super) struct Lanes {
     /// The effective settings of every lane that has no settings of its own. The other lanes are in `special`.
     pub usual: Arc<LanePolicy>,
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
-    /// The number of jobs in all backlogs.
+    /// The number of undelivered jobs in all lanes together.
     pub backlog: u64,
     /// The lanes that were edited during the current change. [`Self::flush`] updates their positions in `turns`, the
     /// delivery order.
@@ -84,7 +85,7 @@ impl Lanes {
             .expect("a lane exists while anything names it")
     }
 
-    /// Returns a lane for editing, and marks it for reindexing.
+    /// Returns a lane for editing, and adds it to `changed`, so that its place in the delivery order is updated later.
     pub(super) fn edit(&mut self, id: LaneId) -> &mut Lane {
         if self.changed.last() != Some(&id) {
             self.changed.push(id);
@@ -168,8 +169,8 @@ impl Lanes {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.update_lane(id, lane);
-                // Remove an empty lane only if its weight is 1. A lane with a higher weight must be kept, because
-                // removing it would lose its record of recent turns.
+                // Remove an empty lane only if its weight is 1. A lane with a higher weight must remember how many
+                // turns at delivery it has recently had.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
                     self.remove(id);
                 }
