@@ -154,7 +154,7 @@ test('the tour keeps the focus, and lists the goals', async ({ dashboard, page }
     await expect(button(page, name)).toBeFocused(SLOW);
     await page.keyboard.press('Enter');
   }
-  // Skip all but the last scene. That scene completes at once, so it has no skip link.
+  // Press "skip" in scenes 3 to 5. The last scene completes at once, so it has no such link.
   for (const scene of [3, 4, 5]) {
     await expect(page).toHaveURL(`/?tour=${scene}`);
     await tour.getByRole('link', { name: 'skip' }).press('Enter');

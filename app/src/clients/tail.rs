@@ -18,7 +18,7 @@ const COLUMNS: Columns = &[("m", "name"), ("m cut", "content")];
 
 #[derive(Clone, Copy, Default)]
 struct Tail {
-    /// The pattern that the tail follows, and whether it matches NATS subjects instead of topics.
+    /// The pattern whose messages are shown live, and whether it matches NATS subjects instead of topics.
     followed: RwSignal<Option<(String, bool)>>,
     /// Newest first.
     rows: RwSignal<Vec<Row>>,

@@ -19,7 +19,7 @@ use crate::{
 /// A job's details include at most this many attempts.
 const MAX_KEPT_ATTEMPTS: usize = 11;
 
-/// Returns the class and the words for how an attempt has ended.
+/// Returns the CSS class and the label that show how an attempt has ended.
 pub(super) fn outcome(attempt: &Attempt) -> (&'static str, &'static str) {
     match attempt.outcome {
         None => ("follower", "runs"),

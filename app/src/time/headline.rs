@@ -111,8 +111,8 @@ fn outvoted_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let names: Vec<&str> = clocks.outvoted.iter().map(|one| one.id.as_str()).collect();
     let agreeing = clocks.names(Agreement::Agrees).len();
     let clause = if let [one] = &clocks.outvoted[..] {
-        // Show the clock's measured offset. If there is no measurement, show the clock's distance from the majority's
-        // range.
+        // Show the clock's measured offset. Without a measurement, show how far the clock is outside the time range on
+        // which the majority of clocks agree.
         let off_ms = clocks
             .clock(&one.id)
             .and_then(|clock| clock.estimate)

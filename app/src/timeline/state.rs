@@ -36,7 +36,7 @@ pub struct State {
     /// A throttled copy of `address`, used for the URL and for the request to the gateway. It lags behind `address`
     /// while the user moves the diagram.
     pub settled: RwSignal<Address>,
-    /// Whether the last change was a move. Consecutive moves share one entry of the browser's history.
+    /// Whether the last change only moved the diagram. Consecutive moves share one entry of the browser's history.
     pub is_moving: StoredValue<bool>,
     pub is_live: Memo<bool>,
     pub width: RwSignal<i64>,
@@ -90,8 +90,8 @@ impl State {
         self.live.get_value()
     }
 
-    /// Returns whether this timeline stores its address in the page's URL. False if the timeline is docked or shows a
-    /// recording.
+    /// Returns whether this timeline stores its state in the page's URL. False if the timeline is embedded in another
+    /// page (`docked`), or shows a recording.
     pub fn has_url(self) -> bool {
         !self.docked && !self.is_recorded
     }
@@ -153,7 +153,7 @@ impl State {
         self.lanes.get().into_iter().map(past).collect()
     }
 
-    /// Returns whether the gateway has dropped a part of the events at the shown moment.
+    /// Returns whether the gateway has kept only some of the events at the time that the timeline shows.
     pub fn is_thinned(self) -> bool {
         let before_us = self.history.read(|history| history.thinned_before_us);
         self.address.read().at.is_some_and(|at| Some(at.us()) < before_us)
@@ -164,7 +164,7 @@ impl State {
         names(&self.lanes.read_untracked())
     }
 
-    /// Changes the address, and adds an entry to the browser's history.
+    /// Changes the timeline's state in the URL, and adds an entry to the browser's history.
     pub fn change(self, change: &dyn Fn(&mut Address)) {
         self.is_moving.set_value(false);
         change(&mut self.address.write());
@@ -178,7 +178,8 @@ impl State {
         }
     }
 
-    /// Pauses the timeline on its current picture. Stores the drawn moment and the selected event in the address.
+    /// Pauses the timeline on its current picture. Stores the shown time and the selected event in `address`, from
+    /// which the URL is built.
     fn pin_to_drawn_events(self) {
         let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let (live, was_live) = (self.live(), address.at.is_none());
@@ -188,8 +189,8 @@ impl State {
         });
         address.selected = figure.selected.as_ref().map(EventId::from_event);
         if was_live && let Some(last) = figure.spots.last() {
-            // Save only the events that the user has seen. Under load, more events have arrived since the last redraw.
-            // Drop these newer events unless the filter hides them anyway.
+            // Save only what the user has seen. Under load, more events have arrived since the last redraw, and they
+            // would change the paused picture. Of those newer events, keep only the ones that the filter hides.
             let is_seen = |event: &&TraceEvent| {
                 event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
             };

@@ -52,8 +52,9 @@ def report(results: list[Result]) -> None:
 
 
 async def run_one(options: argparse.Namespace, ports: Ports) -> bool:
-    """Plays one seed, and returns whether the servers agree. Prints a shrunk transcript for each call that differs.
-    With `--quick`, or if nothing differs, prints the whole transcript instead.
+    """Runs the calls generated from one seed, and returns whether the servers agree. For each call whose answers
+    differ, prints a minimized transcript. With `--quick`, or if nothing differs, prints the whole transcript
+    instead.
     """
     [result] = await play_all(generated(options.seeds, None), ports, jobs=1, slowness=2)
     if options.quick or not result.differences:
@@ -79,8 +80,8 @@ async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
         seeds = await play_all([result.script for result in seeds if result.differences], ports, options.jobs, 3)
         differing = [result for result in scenes + seeds if result.differences]
         differing.sort(key=lambda result: result.calls)
-        # Stop at the first difference that persists in a replay. Replaying hundreds of further scripts one by one would
-        # take hours.
+        # Stop as soon as one script still differs when it is replayed alone. Replaying hundreds of further scripts one
+        # by one would take hours.
         while differing and not await lasts(differing[0].script, ports):
             del differing[0]
         if cleared := [script.title for script in suspects if all(script is not left.script for left in differing)]:

@@ -26,8 +26,8 @@ pub(crate) struct Backups {
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// When a continuous backup last reported that it is restorable.
     restorable_at: parking_lot::Mutex<Option<Instant>>,
-    /// `(time, requester)` of the last audited backup request for log entries. Further requests by the same requester
-    /// within `AUDIT_PERIOD` are marked as routine.
+    /// When a backup last requested log entries in an audited request, and who the requester was. The audit marks that
+    /// requester's further requests within `AUDIT_PERIOD` as routine.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
@@ -62,8 +62,8 @@ impl Backups {
         [times.continuous_us, times.file_us].map(|us| us == BackupTimes::MISSING)
     }
 
-    /// Marks the continuous backup or the backup file as missing, as reported by the leader. Does not overwrite a
-    /// backup time that this node already has.
+    /// Notes which kinds of backup the leader reports as missing: the continuous backup, the backup file, or both. If
+    /// this node already knows the time of such a backup, it keeps that time.
     pub(crate) fn mark_missing(&self, continuous: bool, file: bool) {
         self.times.send_modify(|times| {
             times.continuous_us = times

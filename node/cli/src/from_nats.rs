@@ -25,7 +25,7 @@ use self::{
 };
 use crate::output::{print, warn};
 
-/// Maximum number of attempts for a pass if the source keeps failing.
+/// Maximum number of attempts to copy a stream while the source server keeps failing.
 const MAX_PASS_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Debug, Args)]

@@ -190,9 +190,9 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     let worker = options.worker_name.iter().fold(worker, Worker::name);
     let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
-        // Turn off `hold`. It makes the node extend the jobs' deadlines even while this process is unresponsive. A
-        // job's command runs in a separate process and cannot block the worker. So an unresponsive worker is really
-        // stuck, and its jobs should be redelivered to other workers.
+        // Turn off `hold`, with which the node would extend the jobs' deadlines even while this process is
+        // unresponsive. Commands run in separate processes and cannot block the worker. So an unresponsive worker is
+        // really stuck, and its jobs should go to other workers.
         .hold(false)
         .parallel(options.parallel)
         // Add a margin, so that the command's own timeout fires first and reports the job's stderr.

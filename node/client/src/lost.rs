@@ -13,13 +13,14 @@ use wiber_protocol::revocation::ConnectionName;
 /// A node's answer when the commit timed out. The change can still take effect afterwards.
 pub(crate) const COMMIT_TIMEOUT_ANSWER: &[u8] = b"ERR timeout_waiting_commit";
 
-/// The names of the lost connections. The client sends no change until it has revoked all of them. So the set is
-/// bounded by the number of connections that were open at the same time.
+/// The names of the connections on which a change got no definite answer. The client revokes all of them before it
+/// sends another change. So the set never grows beyond the number of connections that were open at the same time.
 #[derive(Debug, Default)]
 pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 
 impl LostConnections {
-    /// Records a connection as lost. `name` is `None` for a connection to an older node.
+    /// Remembers a connection whose last change got no definite answer, so that it can be revoked. Does nothing if
+    /// `name` is `None`, as it is for a connection to an older node.
     pub(crate) fn mark_lost(&self, name: Option<ConnectionName>) {
         self.names().extend(name);
     }

@@ -10,12 +10,15 @@ use crate::{Inner, reasons::Reason};
 const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 impl Inner {
-    /// Waits until `node` lacks the newest records while another node has them. Returns the reason and the other node.
-    /// If the cluster has no majority, keeps waiting, because no node can then confirm that it has the newest records.
+    /// Waits until another node has newer records than `node`, so that a reader can switch to it. Returns the reason
+    /// and the other node. Keeps waiting while the cluster has no majority, because no node can then confirm that it is
+    /// up to date.
     ///
-    /// `is_shared` means that the reader is on a shared connection. Readers on shared connections reuse each other's
-    /// check results. If the reader has a `key`, the check reads only that key, because the user might lack the right
-    /// to read other keys.
+    /// `is_shared` means that the reader is on a shared connection. Such readers reuse each other's comparisons of the
+    /// nodes.
+    ///
+    /// If `key` is given, only that key is read for the comparison, because the user might lack the right to read other
+    /// keys.
     pub(crate) async fn await_newer_node(
         &self,
         node: usize,
@@ -31,7 +34,8 @@ impl Inner {
             if self.nodes.count() < 2 {
                 continue;
             }
-            // Boxing keeps this future from enlarging the future of every waiting reader.
+            // Box the check's future. Otherwise every waiting reader would need memory for it, even while no check
+            // runs.
             let check = |node| Box::pin(self.check_newest(node, pattern, key, is_shared));
             let Err(reason) = check(node).await else {
                 continue;

@@ -159,9 +159,11 @@ pub struct NewsFeed {
 }
 
 impl NewsFeed {
-    /// Returns the next page of news, or an empty page after a second without news. The first call returns an empty
-    /// page, which only sets the position at which the feed begins. After an error, the next call continues at the same
-    /// position. Cancel safe.
+    /// Returns the next page of conversation changes and user removals. The page is empty if nothing happens for a
+    /// second.
+    ///
+    /// The first call only sets the feed's starting position, and returns an empty page. After an error, the next call
+    /// continues at the same position. Cancel safe.
     pub async fn next(&mut self) -> Result<NewsPage, ReadError> {
         let mut page = self.request_page(self.position).await?;
         if self.position.is_some() && self.connection.cluster() != self.cluster.as_ref() {

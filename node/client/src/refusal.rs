@@ -24,7 +24,7 @@ pub enum Refusal {
     /// The cluster already stores the maximum number of records that have a key or a time to live.
     #[error("the cluster takes no more records with a key or a time to live; purge some or raise the limit")]
     TooManyTracked {
-        /// The maximum number of such records.
+        /// The maximum number of records that have a key or a time to live.
         max: u64,
     },
     /// The cluster has the maximum number of delayed records.

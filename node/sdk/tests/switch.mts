@@ -1,4 +1,4 @@
-/** The program of `test_switch.py`. `switch.py` is the same in Python. */
+/** The program that `test_switch.py` runs. `switch.py` is its Python equivalent. */
 
 import { Queue, setLogger, Worker } from "wiber";
 

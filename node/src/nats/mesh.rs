@@ -37,8 +37,8 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many empty frames an idle side of the connection sends as keepalives within [`wiber_broker::Timings::silence`].
 const KEEPALIVES_PER_TIMEOUT: u32 = 3;
-/// The first frame that an accepting node sends if it supports `TO`, `WEIGHT` and `NODE`. A node of an earlier release sends
-/// an empty first frame.
+/// The first frame that a node sends after accepting a connection, to show that it supports the operations `TO`,
+/// `WEIGHT` and `NODE`. Earlier releases send an empty first frame instead.
 const EXTENDED_OPS_GREETING: &[u8] = b"+";
 /// Like `EXTENDED_OPS_GREETING`, for a node that also accepts the largest messages.
 const LARGE_MESSAGES_GREETING: &[u8] = b"++";

@@ -300,11 +300,13 @@ impl Gate {
         if self.trusts(socket.peer_addr().ok()?.ip()) {
             socket.peek(&mut [0]).await.ok()?;
         }
-        // The box is freed after the login, so that an open connection does not keep this memory.
+        // Box the login's future, so that its memory is freed after the login instead of lasting as long as the
+        // connection.
         Box::pin(self.admit(socket, log_in)).await?
     }
 
-    /// Admits another node. With `tls:` it needs a certificate, even on this machine.
+    /// Admits a connection from another node. If `tls:` is configured, that node needs a certificate, even if it runs
+    /// on this machine.
     pub(crate) async fn admit_node(&self, socket: TcpStream) -> Option<Stream> {
         let Some(security) = self.access.security() else {
             return Some(Stream::Plain(socket));

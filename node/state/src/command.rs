@@ -24,7 +24,7 @@ pub enum Command<'a> {
     /// the message is stored.
     Release,
     /// A dead letter: the copy of a message that `group` has stopped retrying. `topic` and `offset` locate the
-    /// original. Refusing this record would block the group.
+    /// original. If the copy were refused, the group would be blocked.
     DeadLetter {
         topic: &'a str,
         group: &'a str,
@@ -38,7 +38,7 @@ pub enum Command<'a> {
     /// A change of a schedule.
     Schedule(&'a ScheduleOp),
     Revoke(&'a Revocation),
-    /// The result or the error of a job in `queue`. Like a message, a note gets an offset.
+    /// Stores the result or the error of a job in `queue`. This record gets an offset, as a message does.
     Note {
         queue: &'a str,
     },

@@ -10,12 +10,13 @@ use wiber_protocol::pattern::Pattern;
 
 type Bits = u128;
 
-/// An index of the patterns by their n-th dot-separated part. There is one `Level` for each position n.
+/// Indexes the patterns by their dot-separated part at one position. The first `Level` covers the first parts, the
+/// second `Level` the second parts, and so on.
 #[derive(Default)]
 struct Level<'a> {
     /// The patterns that have a part at this position.
     present: Bits,
-    /// The patterns that end at this position.
+    /// The patterns whose last dot-separated part is at this level.
     last: Bits,
     by_part: BTreeMap<&'a str, Bits>,
 }

@@ -12,8 +12,8 @@ use crate::{
     topic::WorkBudget, weight::weight,
 };
 
-/// A pass that changes every topic as part of applying one log entry. The pass runs in steps, and the state's lock is
-/// released between them. The next entry is not applied until the pass ends.
+/// Tracks a change that one log entry makes to every topic. The topics are changed in steps, and the state's lock is
+/// released between steps. The next entry is not applied until all topics are done.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicPass {
     /// Retention has deleted the records up to this entry.
@@ -29,8 +29,8 @@ pub(crate) struct TopicPass {
 pub struct UpkeepState {
     /// All log entries up to this one are deleted.
     pub cut: Option<LogId>,
-    /// The index of the log entry that ordered the last cut. `None` in log format 1, where the log is cut without
-    /// copying any records.
+    /// The index of the log entry that last ordered old entries to be deleted. `None` in log format 1, which deletes
+    /// old entries without first copying any records from them.
     pub cut_entry: Option<u64>,
     /// The index of the last [`Upkeep::Erase`], unless it was cancelled.
     pub erase_index: Option<u64>,
@@ -47,8 +47,8 @@ pub struct UpkeepState {
 }
 
 impl UpkeepState {
-    /// Returns the log index of the last [`Upkeep::Erase`], if the log has not yet been cut up to that entry. Cleaning
-    /// must then delete the log up to that index.
+    /// Returns the log index of the last [`Upkeep::Erase`] while that erasure is unfinished. It is finished once log
+    /// cleaning has deleted the log up to that index.
     pub fn unfinished_erase_index(&self) -> Option<u64> {
         self.erase_index
             .filter(|index| self.cut.is_none_or(|cut| cut.index < *index))
@@ -90,7 +90,8 @@ impl UpkeepState {
     }
 
     /// Starts deleting the records up to the log entry `last_index`, in all topics that have no settings of their own.
-    /// `last_index` must be the end of an index segment. If it is not, nothing happens and the result is false.
+    ///
+    /// Does nothing and returns false unless `last_index` is the end of an index segment.
     fn expire(&mut self, last_index: u64) -> bool {
         let is_step = self.ages.expire(last_index);
         if is_step {
@@ -99,8 +100,8 @@ impl UpkeepState {
         is_step
     }
 
-    /// Continues the current `TopicPass` over the topics, if any, by one bounded step. Returns true only if this step
-    /// completes a deletion by retention.
+    /// Does one bounded step of the current `TopicPass`, if there is one. Returns true only if that pass was deleting
+    /// records for retention and is now complete.
     pub(crate) fn continue_topic_pass(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
@@ -126,9 +127,9 @@ impl UpkeepState {
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;
         }
-        // Store in each topic which chunk now holds its untracked records (records without a table row). Until now,
-        // readers found these records through their index segment. Tracked records need no update, because a row stores
-        // the record's address, and the address never changes.
+        // Update each topic to find its copied records in this chunk. Until now, readers found them through their index
+        // segment. Skip *tracked* records: they have a row in the topic's table, which stores an address that never
+        // changes.
         for copied in chunk
             .records
             .iter()
@@ -160,8 +161,9 @@ impl UpkeepState {
     }
 }
 
-/// Returns the *weight* (estimated size) of a chunk's records. The estimate must match the one in `read/survey.rs`.
-/// Otherwise a fully live chunk could look partly deleted, and cleaning would copy it for ever.
+/// Estimates the size of the records in `chunk`, a batch that log cleaning has copied. The estimate must match the one
+/// in `read/survey.rs`. Otherwise a chunk with no deleted records could look partly deleted, and cleaning would copy it
+/// again for ever.
 fn weight_of(chunk: &Chunk, topics: &Topics) -> u64 {
     let sizes = chunk.records.iter().map(|copied| {
         let topic = topics.get(&copied.record.topic);

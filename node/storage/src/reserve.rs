@@ -9,9 +9,11 @@
 use crate::{disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, writer::Writer};
 
 impl Writer {
-    /// Starts a new segment with `reserve_bytes` of reserved space. Then moves the old segment's unused reservation to
-    /// the new segment, if that reservation is larger. Returns `false` if the disk is too full for a new segment. New
-    /// entries then use the reserved space of the old segment.
+    /// Starts a new segment with `reserve_bytes` of reserved space. If the old segment had more than that left in
+    /// reserve, its reservation moves to the new segment.
+    ///
+    /// Returns `false` if the disk is too full for a new segment. New entries then use the old segment's reserved
+    /// space.
     fn roll_reserving(&mut self, reserve_bytes: u64) -> Result<bool, Failure> {
         let wanted_bytes = self.shared.lock().demand.wanted_bytes(self.options.reserve_bytes);
         let (unused, spare_bytes) = (self.tail.unused_reservation(), self.tail.spare_bytes());
@@ -38,8 +40,8 @@ impl Writer {
         self.roll_reserving(self.options.reserve_bytes)
     }
 
-    /// Starts a new segment. If the disk is full, frees the old segment's reserved space to make room. This matters on
-    /// a full disk, because the old segment cannot be deleted while it is the newest.
+    /// Starts a new segment. If the disk is full, frees the old segment's reserved space to make room. Otherwise the
+    /// old segment would stay the newest one, and could never be deleted to free space.
     pub(crate) fn roll_using_reserve(&mut self) -> Result<bool, Failure> {
         if self.roll()? {
             return Ok(true);
@@ -54,7 +56,7 @@ impl Writer {
         Ok(has_rolled)
     }
 
-    /// Gives up to `bytes` of the reserved space back to the file system.
+    /// Returns at most `bytes` of the reserved space to the file system.
     pub(crate) fn lend_reserved_space(&mut self, bytes: u64) -> Result<(), Failure> {
         let spare_bytes = self.tail.spare_bytes();
         let least_bytes = spare_bytes.min(self.options.reserve_bytes / 32);
@@ -89,8 +91,8 @@ impl Writer {
             self.report_reserved();
             return Ok(());
         }
-        // A large reservation must last for several segments. So if the reservation is large, use it to start the next
-        // segment even on a full disk.
+        // A large reservation is meant to hold several segments. So it may be used to start the next segment, even on a
+        // full disk.
         let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
         let has_segment = !self.must_roll
             || if is_large {
@@ -98,8 +100,8 @@ impl Writer {
             } else {
                 self.roll()
             }?;
-        // Reserve little slack if space is scarce. On a shared disk, another node might need that space for its own
-        // reservation.
+        // If disk space is scarce, reserve only a little more than needed. On a shared disk, another node might need
+        // that space for its own reservation.
         let slack_bytes = reserve_bytes / if demand.is_scarce { 16 } else { 1 };
         let is_reserved = (has_segment || is_large)
             && self

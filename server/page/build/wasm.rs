@@ -135,7 +135,7 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
         .current_dir(workspace)
         .args(["rustc", "--locked", "--package", "wiber-frontend"])
         .args(["--target", TARGET, "--profile", PROFILE, "--features", "split"])
-        // The splitter needs the symbols and the relocations.
+        // Keep the symbols and the relocations, which are needed to split the wasm module into parts.
         .args(["--", "-Cstrip=none", "-Clink-arg=--emit-relocs"])
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)

@@ -50,8 +50,8 @@ struct EventsQuery {
     to_us: Option<u64>,
     /// Maximum number of events. The default is 2,000. An answer never has more than 20,000.
     limit: u64,
-    /// Asks for the events on both sides of this time instead of the newest. Half of them are the nearest events, and
-    /// half are the nearest that pass `hide`, `without` and `topic`.
+    /// Requests the events before and after this time, instead of the newest events. Half of the answer is the events
+    /// nearest to this time. The other half is the nearest events that pass the filters `hide`, `without` and `topic`.
     around_us: Option<u64>,
     /// With `around_us`: the timeline's hidden kinds of events, separated by commas.
     hide: Option<String>,

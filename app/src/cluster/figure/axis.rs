@@ -149,7 +149,8 @@ pub fn status_if_formed(node: &NodeView) -> Option<&NodeStatus> {
         .filter(|status| status.formation == Formation::Formed)
 }
 
-/// Returns the log index just before the window. `last` is the last index of the longest log.
+/// Returns the log index just before the first entry that is drawn as a bar. `last` is the last index of the longest
+/// log.
 fn index_before_window(last: u64) -> i64 {
     let end = (signed(last) / STEP_ENTRIES + 1) * STEP_ENTRIES;
     (end - WINDOW).max(0) - 1

@@ -35,8 +35,8 @@ pub(super) const VALUES_PER_BLOCK: u64 = 1 << 24;
 /// A peer's value up to this limit is always accepted. At a million events a second, a clock needs 142 years to reach
 /// the limit. The limit is below 2^53, because some JSON readers round larger numbers.
 pub(super) const MAX_TRUSTED_VALUE: u64 = 1 << 52;
-/// A peer's value above [`MAX_TRUSTED_VALUE`] is accepted only if it is at most this far ahead of this node's clock. At a million
-/// events a second, this is twelve days.
+/// Limits how far a peer's clock value can be ahead of this node's clock and still be accepted. The limit applies only
+/// to values above [`MAX_TRUSTED_VALUE`]. It equals twelve days at a million events a second.
 pub(super) const MAX_LEAP: u64 = 1 << 40;
 /// A peer's value above this limit is always rejected, so that some values remain for this node's own events.
 const MAX_PEER_VALUE: u64 = 1 << 62;
@@ -55,8 +55,8 @@ pub struct Lamport {
 struct Shared {
     path: PathBuf,
     files: Box<dyn AtomicFiles>,
-    /// The last clock value that was assigned to a caller. If it is above `ceiling`, that caller waits until a higher
-    /// ceiling is on disk before using the value.
+    /// The last clock value that was assigned to a caller. If it is above `ceiling`, that caller must wait until the
+    /// value is reserved on disk.
     value: AtomicU64,
     /// The highest value that is reserved on disk. The clock never returns a value above it.
     ceiling: AtomicU64,
@@ -74,15 +74,14 @@ struct Shared {
     /// Whether disk space is reserved for the next write of the ceiling file. The mutex is held during each write of
     /// that file.
     has_reserved_space: Mutex<bool>,
-    /// Whether startup corrected a flipped bit in the ceiling file, and [`Lamport::scrub`] has not reported the repair
-    /// yet.
+    /// Whether startup corrected a flipped bit in the clock's file. Cleared when [`Lamport::scrub`] reports the repair.
     was_damaged: AtomicBool,
     reserver: Mutex<Reserver>,
     /// `work` wakes the background thread. `done` wakes the callers that wait for a ceiling.
     work: Condvar,
     done: Condvar,
     failure: tokio::sync::watch::Sender<Option<String>>,
-    /// Whether a background thread writes the ceilings. Otherwise, the callers write them.
+    /// Whether a background thread reserves clock values on disk. Otherwise, the callers do it themselves.
     has_thread: bool,
 }
 
@@ -93,10 +92,10 @@ struct Reserver {
 }
 
 impl Lamport {
-    /// Opens the clock. It continues above the ceiling in the file `path`, or starts at 0 if there is no file. The next
-    /// ceiling is on disk when this function returns.
+    /// Opens the clock. It continues above the highest value reserved in the file `path`, or starts at 0 if there is no
+    /// file. The next block of values is reserved on disk before this function returns.
     ///
-    /// Damage beyond one flipped bit is an error, because without the stored ceiling the clock could repeat values.
+    /// Fails if the file has more damage than one flipped bit, because the clock could then repeat values.
     pub fn open(path: &Path, files: impl AtomicFiles + 'static) -> io::Result<Self> {
         let shared = Shared::open(path, Box::new(files), true)?;
         let thread = std::thread::Builder::new().name("lamport".to_owned());
@@ -176,7 +175,8 @@ impl Lamport {
         self.shared.behind.load(Relaxed)
     }
 
-    /// Rewrites the ceiling's file if it is damaged. Returns the file's path if it was repaired. Blocks.
+    /// Checks the file that stores the highest reserved clock value, and rewrites it if it is damaged. Returns the
+    /// file's path if it was repaired. Blocks the thread.
     pub(crate) fn scrub(&self) -> io::Result<Option<PathBuf>> {
         let shared = &self.shared;
         let mut has_reserved_space = shared.has_reserved_space.lock();
@@ -191,9 +191,9 @@ impl Lamport {
         Ok((shared.was_damaged.swap(false, Relaxed) || is_damaged).then(|| shared.path.clone()))
     }
 
-    /// Returns whether the clock has used up its reserved values while the write of the next ceiling hangs. Until the
-    /// write completes, the clock repeats its last value, so the node must not store anything that needs a new Lamport
-    /// time.
+    /// Returns whether the clock has used up its reserved values, and the disk write that reserves more hangs. Until
+    /// the write completes, the clock repeats its last value. So the node must not store anything that needs a new
+    /// Lamport time.
     pub fn is_late(&self) -> bool {
         self.shared.is_late.load(Relaxed)
     }
@@ -261,7 +261,7 @@ impl Shared {
         Ok(shared)
     }
 
-    /// Returns `value`, after waiting until the ceiling on disk is at least `value`.
+    /// Waits until the clock has reserved `value` on disk, and then returns it.
     fn await_reserved(&self, value: u64) -> u64 {
         if value > self.refill_at.load(Relaxed) {
             self.refill(value);
@@ -278,8 +278,8 @@ impl Shared {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
                 reserver.asked = true;
-                // Raise `refill_at` to the current ceiling, because the next ceiling is now requested. While the write
-                // runs, callers with values up to the current ceiling then skip this function.
+                // More values have now been requested. Raise `refill_at`, so that callers whose values are already
+                // reserved skip this function while the write runs.
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();
@@ -299,8 +299,8 @@ impl Shared {
         }
     }
 
-    /// Writes the next ceiling on the caller's thread. Returns `false` if the write fails. A later caller then tries
-    /// again.
+    /// Reserves more clock values on disk, on the caller's thread. Returns `false` if the write fails. A later caller
+    /// then tries again.
     fn reserve_on_caller_thread(&self, reserver: &mut Reserver) -> bool {
         reserver.asked = false;
         let outcome = self.reserve();
@@ -310,7 +310,7 @@ impl Shared {
         outcome.is_ok()
     }
 
-    /// The loop of the background thread. Writes a new ceiling whenever a caller requests it.
+    /// The loop of the background thread. Reserves more clock values on disk whenever a caller requests it.
     fn run(&self) {
         let mut reserver = self.reserver.lock();
         while !reserver.stop {
@@ -352,7 +352,8 @@ impl Shared {
             self.files
                 .replace(&self.path, format_ceiling_line(ceiling).as_bytes())?;
         }
-        // Reserve disk space for the next ceiling now, because a node that cannot write a ceiling must stop.
+        // Reserve disk space for the next write of this file now. If that write failed, the clock would run out of
+        // values and the node would have to stop.
         match self.files.reserve_space(&self.path) {
             Ok(()) => *has_reserved_space = true,
             Err(e) => {
@@ -362,7 +363,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Logs that the ceiling could not be written. If the clock has no values left, marks the clock as stalled.
+    /// Logs that the clock could not reserve more values on disk. If it has no values left, marks it as stalled.
     fn report_write_failure(&self, e: &io::Error) {
         let (value, ceiling) = (self.value.load(Relaxed), self.ceiling.load(Relaxed));
         let left = ceiling.saturating_sub(value);

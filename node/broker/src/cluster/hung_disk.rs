@@ -141,9 +141,9 @@ async fn await_successors(replica: &Replica) {
         } else if committed > replica.log.log().flushed_index()
             || replica.process_running_time() >= needed_at + PEER_STALL_DETECTION_TIME
         {
-            // The disks of the other nodes work, so stop waiting. Either condition proves that. If an entry is
-            // committed that this node has not flushed, the other nodes must have flushed it. And after
-            // `PEER_STALL_DETECTION_TIME`, the other nodes would have noticed and reported a stall of their own disks.
+            // Stop waiting, because either condition proves that the other nodes' disks work. A committed entry that
+            // this node has not flushed must have been flushed by them. And if their disks had stalled, they would have
+            // reported it within `PEER_STALL_DETECTION_TIME`.
             return;
         }
         replica.await_period(CHECK_INTERVAL).await;

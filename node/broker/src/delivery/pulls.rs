@@ -25,8 +25,8 @@ const MAX_WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
 const MAX_UNCOMMITTED_OFFSETS: u64 = 512;
-/// Maximum total size of the records that one pull returns. The state can grant more than this, because it only
-/// estimates the sizes of records without a key. The excess records are returned to the group.
+/// Maximum total size of the records that one pull returns. The replicated state only estimates the sizes of records
+/// without a key, so it can assign too many records to a pull. The excess goes back to the group.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
 /// One semaphore per group. It limits the number of pulls that watch the state at the same time to
@@ -77,11 +77,10 @@ impl PulledJobs {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Waits until this node has applied the committed pull, and reads its records. Returns whether any record was
-    /// read.
+    /// Reads the records of a committed pull, once this node has applied it. Returns whether any record was read.
     ///
-    /// If all records are unreadable, fails so that the client can try another node. A single-node cluster instead
-    /// defers the unreadable records and returns false, if its log format supports deferring.
+    /// Fails if all records are unreadable, so that the client can try another node. A single-node cluster has no other
+    /// node, so it postpones those records and returns false, if its log format allows that.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {
@@ -138,8 +137,8 @@ impl Drop for PulledJobs {
 }
 
 impl Replica {
-    /// Returns a forecast to wait on if committing the pull now would have no effect. Returns `None` if the pull should
-    /// be committed now, because it would deliver records or advance the search.
+    /// Decides whether a pull is worth writing to the log now. Returns `None` if it is, because it would deliver
+    /// records or advance the search for them. Otherwise returns a forecast that tells the caller what to wait for.
     pub(crate) fn pull_obstacle(
         &self,
         key: &Key,

@@ -29,11 +29,11 @@ type Condition<T> = fn(&T) -> bool;
 
 #[derive(Clone, Copy)]
 pub(super) enum Trigger {
-    /// The problem is reported while the condition is true. Its start time is the first sampling round with a true
-    /// condition.
+    /// The problem is reported while the condition is true. It is dated from the first sample in which the condition
+    /// was true.
     While(Condition<Comparison>),
-    /// The problem is reported for the given period after the condition was last true. Its start time is the last
-    /// sampling round with a true condition.
+    /// The problem is reported for the given period after the condition was last true. It is dated from the last sample
+    /// in which the condition was true.
     After(Duration, Condition<Comparison>),
 }
 

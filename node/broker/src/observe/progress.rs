@@ -21,14 +21,14 @@ use wiber_state::{AttemptTotals, ProgressFigures};
 
 use super::problems::Diagnosis;
 
-/// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
-/// of the workers' database.
+/// A group must fail or stall for this long before the problem is reported. So a deployment, or a short outage of the
+/// workers' database, causes no report.
 const GRACE_PERIOD_MS: u64 = 30_000;
 /// A group counts as behind only if a job has waited at least this long. A job counts as hung only if it has run at
 /// least this long.
 const MIN_OVERDUE_MS: u64 = 60_000;
-/// A job counts as hung after running this long, if no other job waits and the usual run time is still unknown. In that
-/// case, this limit replaces `MIN_OVERDUE_MS`.
+/// The run time after which a job counts as hung, while the usual run time is still unknown and no other job waits.
+/// It replaces `MIN_OVERDUE_MS` in that case.
 const FIRST_RUN_LIMIT_MS: u64 = 300_000;
 /// Raises the time limit for groups with slow jobs. A job is overdue after waiting or running for `HUNG_FACTOR` × the
 /// usual run time, or for `MIN_OVERDUE_MS` if that is longer.
@@ -45,9 +45,9 @@ const MIN_UNRELIABLE_JOBS: f64 = 5.0;
 /// After this many successes in a row, earlier failures no longer count. A group that still fails at the rate
 /// `UNRELIABLE_SHARE` has only a 1 % chance of such a streak.
 const SUCCESSES_TO_RECOVER: u64 = 20;
-/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for a while. That
-/// period is `MIN_FAILURE_FREE_MS`. If failures are rare, it is `FAILURE_FREE_GAP_FACTOR` times the usual gap between
-/// failures instead.
+/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for
+/// `MIN_FAILURE_FREE_MS`. If failures are rare, the required time is longer: `FAILURE_FREE_GAP_FACTOR` times the usual
+/// gap between failures.
 const MIN_FAILURE_FREE_MS: u64 = 3_000;
 const FAILURE_FREE_GAP_FACTOR: u64 = 4;
 /// The time constants of the exponentially decaying counts of attempts, in seconds. `SHORT_DECAY_S` is used for the current
@@ -142,11 +142,10 @@ pub(crate) struct RatesAndTimers {
     attempts: AttemptTotals,
     short: DecayingSums,
     long: DecayingSums,
-    /// Decaying counts of recent attempts. They differ from the field `long` only in that they are reset when the group
-    /// has recovered.
+    /// The same decaying counts of attempts as in `long`, except that these are reset when the group has recovered.
     judged: DecayingSums,
-    /// Measures how often jobs fail for the first time. Only rounds with at least one such failure count: `(time of the
-    /// last such round, moving average of the milliseconds between such rounds)`.
+    /// How often jobs fail for the first time: `(time of the last sample that showed a first failure, moving average of
+    /// the milliseconds between such samples)`.
     new_failures: Option<(Instant, u64)>,
     /// The start times of three periods. Since `stalled_since`, jobs have been open but none has succeeded. Since
     /// `waiting_since`, jobs have been waiting. Since `idle_since`, jobs could have started but none has.
@@ -162,18 +161,18 @@ pub(crate) struct RatesAndTimers {
     running: Option<(u64, Instant)>,
     /// `(progress that the longest-running job has reported, time of its last change)`. See [`GroupSample::fraction`].
     fraction: (Option<u64>, Instant),
-    /// The usual run time of an attempt. It rises at once to a round's mean run time, but falls by at most 1/64 per
-    /// round.
+    /// The usual run time of an attempt. If a sample's mean run time is higher, this value jumps to it. Otherwise it
+    /// falls by at most 1/64 per sample.
     usual_ms: Option<u64>,
     /// The oldest open job: `(offset, age in milliseconds, whether the age was read from its record)`.
     oldest: Option<(u64, u64, bool)>,
     waited_ms: Option<u64>,
     ran_ms: Option<u64>,
-    /// When a rate limit last held jobs back. The current sample alone is not reliable, because the limit lifts briefly
-    /// each time it admits a job.
+    /// When a rate limit last held jobs back. This is remembered because a single sample can miss the limit, which
+    /// lifts briefly each time it admits a job.
     rate_limited_at: Option<Instant>,
-    /// The number of waiting jobs at `MIN_OVERDUE_MS` after `waiting_since`. It is the baseline for detecting a growing
-    /// backlog.
+    /// The baseline for detecting a growing backlog: how many jobs were waiting when `MIN_OVERDUE_MS` had passed since
+    /// `waiting_since`.
     initial_backlog: u64,
 }
 
@@ -223,8 +222,8 @@ impl RatesAndTimers {
         }
     }
 
-    /// Returns which publish times this round must read from the log: `[that of the oldest open job, that of the job
-    /// that started last]`.
+    /// Returns, for two jobs, whether this sample needs the job's publish time from the log: `[the oldest open job, the
+    /// job that started last]`.
     pub(crate) fn needed_publish_times(&self, facts: &GroupSample) -> [bool; 2] {
         [
             open_job_count(&facts.counts) > 0
@@ -298,9 +297,8 @@ impl RatesAndTimers {
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_DECAY_S);
         self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_DECAY_S);
         // Restart all three timers if no progress can be expected: the group is paused, no leader is known, or no job
-        // is open. Also restart them if no job was open in the previous round (`oldest` is `None`), because the jobs
-        // might have only just arrived. Each timer also has its own reason to restart. For example, `stalled_since`
-        // restarts when a job succeeds.
+        // is open. Also restart them if no job was open at the previous sample (`oldest` is `None`), because the jobs
+        // might have only just arrived.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),
@@ -339,9 +337,9 @@ impl RatesAndTimers {
                 earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms_between(last, now)) / 4),
             ));
         }
-        // The streak of failures continues while a failed job is still open, or while the last failure is recent. It
-        // also continues if the group has dead jobs and is still running or failing jobs. The last rule covers a group
-        // whose jobs all die at their first attempt: that group never has a failed job that is still open.
+        // Decide whether the streak of failures continues. It does while a failed job is still open, or the last
+        // failure is recent. Jobs that die at their first attempt never stay open, so it also continues while a group
+        // with dead jobs keeps running jobs or failing them.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.required_failure_free_ms(), now)
             || (facts.counts.dead > 0

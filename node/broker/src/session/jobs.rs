@@ -53,11 +53,11 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // If the declaration changes no setting, return the queue without a commit.
+            // Skip the commit if the declaration changes no setting.
             //
-            // There is one exception. The queue stores the last declaration from application code, because that affects
-            // later declarations. `has_news` means that this declaration differs from the stored declaration. In that
-            // case, commit it if the user has the right to manage the queue.
+            // One exception: the queue remembers the last declaration from application code, because it affects later
+            // ones. So if this declaration differs from the remembered one (`has_news`), commit it anyway, provided
+            // that the user may manage the queue.
             if let Some((queue, has_news)) = replica.matching_declared_queue(name, &changes, by)
                 && !(has_news && self.authorize_group_request(&key, true).await.is_ok())
             {

@@ -50,7 +50,7 @@ pub struct Streams {
     as_of: Instant,
 }
 
-/// A handle for a stream name. The user is allowed to see this name in listings. The stream need not exist.
+/// A handle for a stream whose name the user is allowed to see in listings. The stream need not exist.
 #[derive(Clone, Copy)]
 pub struct Stream<'a> {
     session: &'a Session,

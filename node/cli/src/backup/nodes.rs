@@ -154,8 +154,7 @@ pub(super) async fn cluster_id(nodes: &[NodeSpec]) -> anyhow::Result<ClusterId> 
     if let Some(id) = cluster_of(nodes).await.and_then(|id| id.parse().ok()) {
         return Ok(id);
     }
-    // The nodes reported no cluster id. Request a backup, only so that the user sees the error with which the nodes
-    // refuse it.
+    // The nodes reported no cluster id. Request a backup anyway: the nodes' refusal tells the user what is wrong.
     Download::begin(nodes).await?;
     bail!("the nodes do not agree on their cluster")
 }

@@ -35,10 +35,9 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
-/// Limits how many records the export reads from a topic that keeps only the newest record of each key. In such a
-/// topic, the export also reads the records that are written while it runs, so it might never end. It gives up after
-/// `MAX_CATCH_UP_FACTOR` times the topic's number of records. A smaller topic counts as having [`MIN_CATCH_UP_RECORDS`]
-/// records.
+/// Keeps an export from running for ever. If a topic keeps only the newest record of each key, the export also reads
+/// the records that are written while it runs. It gives up after reading `MAX_CATCH_UP_FACTOR` times as many records as
+/// the topic has. A small topic counts as having [`MIN_CATCH_UP_RECORDS`] records.
 const MAX_CATCH_UP_FACTOR: u64 = 4;
 const MIN_CATCH_UP_RECORDS: u64 = 100_000;
 

@@ -13,8 +13,8 @@ const NO_PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 pub(super) struct WaitLimit {
     /// The user's time limit for `--wait`, if any.
     limit: Option<Duration>,
-    /// The smallest lag seen for each node, in entries. Only a new minimum counts as progress. So the wait ends if a node
-    /// copies the log without ever reducing its lag, or if the nodes merely keep up.
+    /// The smallest lag seen for each node, in entries. Only a new minimum counts as progress. So the command gives up
+    /// on a node that keeps copying the log but never gets closer to its end.
     lowest_lags: BTreeMap<RaftId, u64>,
     progressed: Duration,
 }

@@ -1,9 +1,11 @@
 //! Prevents several `wiber up` processes from choosing the same ports or folders.
 //!
-//! Seconds pass between the choice of a TCP port and the start of the node that opens it. So the command *claims* the port
-//! by holding the UDP port with the same number for as long as it runs. A claim works across users and wherever ports are
-//! shared, and the system releases it however the process ends. Only the holder of the claim tests whether the TCP port is
-//! free, because even a brief test can make another cluster's node fail to start.
+//! Seconds pass between the choice of a TCP port and the start of the node that opens it. So `wiber up` *claims* the
+//! port: it keeps the UDP port with the same number open for as long as it runs. Every process that shares these ports
+//! sees the claim, whichever user runs it. The system releases the claim even after a crash.
+//!
+//! A process tests whether a TCP port is free only after claiming it, because even a brief test can make another
+//! cluster's node fail to start.
 
 use std::{
     fs::{self, File, TryLockError},

@@ -21,8 +21,8 @@ struct User(tempfile::TempDir);
 
 impl User {
     fn new() -> Self {
-        // Install a SIGHUP handler. Under `nohup`, child processes would otherwise inherit the ignored SIGHUP, and not
-        // react to it.
+        // Under `nohup`, SIGHUP is ignored, and child processes would inherit that setting. Install a handler, so that
+        // they react to SIGHUP normally.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         let handler = runtime
             .expect("a runtime")

@@ -66,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Returns a handle for a job that was stored as part of a batch or of [`crate::Group::finish`].
+    /// Returns a handle for a job that was stored by a batch, or by a call to [`crate::Group::finish`].
     pub fn job_of(&self, queue: &str, stored: &Published) -> JobHandle {
         let handle = JobHandle {
             offset: stored.offset,
@@ -76,11 +76,11 @@ impl Client {
         handle.with_serial(stored.serial().or(stored.offset.map(serial_at)))
     }
 
-    /// Returns a clone of this client that identifies itself as `worker`. The worker's name and version appear in the
-    /// details of the jobs that the clone's members and pulls receive.
+    /// Returns a clone of this client that identifies itself as `worker`. Each job that is delivered to the clone shows
+    /// the worker's name and version in its details.
     ///
-    /// With [`WorkerInfo::knows_steps`], these members and pulls also receive jobs that have [steps](crate::Step). A
-    /// [`crate::Worker`] never receives such jobs.
+    /// Jobs that have [steps](crate::Step) are delivered to the clone's group members and pulls only if
+    /// [`WorkerInfo::knows_steps`] is set. They are never delivered to a [`crate::Worker`].
     pub fn as_worker(&self, worker: WorkerInfo) -> Result<Self, LineError> {
         JobRequest::Worker(worker.clone()).check()?;
         Ok(Self {
@@ -151,8 +151,9 @@ impl JobHandle {
     }
 
     /// Like [`Self::get`], but cheap enough for polling: the details omit the job's key, options, data, result and
-    /// errors. In addition, the field `held_up` explains why a waiting job does not start. If the handle has a serial,
-    /// the handle needs no id.
+    /// errors. The field `held_up` explains why a waiting job does not start.
+    ///
+    /// A handle that has the job's serial number needs no job id for this call.
     pub async fn outline(&self) -> Result<Option<JobRecord>, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         self.read(&JobRequest::Outline { queue, job }).await

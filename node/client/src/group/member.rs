@@ -42,7 +42,7 @@ pub(super) struct WorkerState {
 pub(super) enum ReturnedRecords {
     /// The record at this offset, whose processing has failed.
     Failed(u64),
-    /// The records that the program has not taken, see [`StopCommand`].
+    /// The records that were delivered but that the program has not accepted, see [`StopCommand`].
     Untaken { after: Option<String>, detaches: bool },
 }
 
@@ -132,8 +132,8 @@ impl MemberTask {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
-            // A member that has joined before gives up at once only if every node denies its login. So clear the
-            // collected denials after any other kind of failure. A node that is down now might accept the login later.
+            // If the member has joined before, only a denied login on every node makes it give up at once. So forget
+            // the denials after any other kind of failure: a node that is down now might accept the login later.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.record_disconnect(node, &reason, self.client.nodes.count()) {
@@ -265,8 +265,8 @@ impl MemberTask {
             self.group,
             self.topic
         );
-        // If the group no longer exists after the restart, the member's next join creates it again. Adjust the start
-        // position for that case, so that the new group gets the records that were published meanwhile.
+        // The restart could have removed the group, and the member would then create it again when it joins. Choose a
+        // start position that gives such a new group the records published meanwhile.
         self.options.start = match self.options.start {
             SubscribeStart::New => unseen,
             SubscribeStart::From(_) => SubscribeStart::Beginning,
@@ -293,8 +293,8 @@ impl MemberTask {
         let node = client.nodes.get(at);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node, ConnectionPurpose::Changes).await?;
-        // Revoke the lost connections first. Otherwise a delayed join from one of these connections could create the
-        // group again, or undo a change of the group's timeouts.
+        // First revoke the earlier connections that left a change unanswered. Otherwise a delayed request to join, sent
+        // on one of them, could create the group again or undo a change of the group's timeouts.
         let revoked = client
             .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
             .await;

@@ -1,6 +1,8 @@
 //! `./dev bench soak-queue`: passes many jobs through a queue while one job is stuck, and fails if the nodes' memory or
 //! disk use keeps growing. Also lets many jobs retry or sleep at once, and fails if the nodes become large or slow.
-//! `records.rs` runs such checks for ended jobs that the queue keeps, and `children.rs` for one large join.
+//!
+//! Similar checks are in `records.rs`, for ended jobs that the queue keeps, and in `children.rs`, for one job that
+//! waits for many children.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 mod children;
@@ -26,8 +28,8 @@ use crate::{
 
 /// The producer sends this many jobs at once. It stays at most two such rounds ahead of the worker.
 const JOBS_PER_ROUND: u64 = 10_000;
-/// Growth is checked only in runs of at least this many jobs. The check compares tenths of the run, and the log is
-/// cleaned in steps of 64 MiB. In a shorter run, one such step would distort the figures of a tenth.
+/// Only runs of at least this many jobs are checked for growth. The check splits the run into ten periods and compares
+/// them. The log is cleaned 64 MiB at a time, and in a shorter run a single cleaning would distort its period.
 const MIN_JOBS_FOR_GROWTH_CHECK: u64 = 10_000_000;
 const MAX_GROWTH_FACTOR: f64 = 1.2;
 const MAX_MEMORY_MB: f64 = 350.0;
@@ -75,8 +77,8 @@ pub(super) fn run(options: &QueueOptions, home: &Arc<BenchEnvironment>) -> anyho
         (Part::Retrying, options.retrying, ""),
         (Part::Sleeping, options.retrying, ""),
         (Part::Children, options.children, ""),
-        // Limit the number of ended jobs that the nodes keep. Without the limit, they keep all jobs of the last minute,
-        // which would inflate the figures for the first tenths of the run.
+        // Limit the number of ended jobs that the nodes keep. Otherwise they keep all jobs of the last minute, which
+        // would inflate the measurements early in the run.
         (Part::Stuck, options.jobs, "limits: { max_ended_jobs: 100000 }\n"),
         (Part::Results, options.with_results, records::LIMITS),
     ] {
@@ -232,8 +234,8 @@ fn run_past_stuck_job(cluster: &Cluster, options: &QueueOptions) -> anyhow::Resu
     Ok(wrong)
 }
 
-/// Postpones all jobs by a month, and checks the cost. With `Part::Sleeping`, each job sleeps in a wait. Otherwise each
-/// job fails and waits for its retry.
+/// Postpones all jobs by a month, and checks the cost. With `Part::Sleeping`, each job sleeps while it waits for a
+/// signal. Otherwise each job fails and waits for its retry.
 fn run_postponed_jobs(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Result<Vec<String>> {
     let (mut conn, jobs, mut peak) = (connect(cluster)?, options.retrying, 0.0_f64);
     let (before, order) = (

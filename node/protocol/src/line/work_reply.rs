@@ -64,7 +64,7 @@ impl WorkReply {
         }
     }
 
-    /// Returns `None` for any other line.
+    /// Parses a reply of the form `OK <word> <JSON>`. Returns `None` for any other line.
     pub fn parse(line: &str) -> Option<Self> {
         let (word, document) = line.strip_prefix("OK ")?.split_once(' ')?;
         serde_json::from_str(&format!(r#"{{"{word}":{document}}}"#)).ok()
@@ -76,8 +76,8 @@ impl WorkReply {
 #[non_exhaustive]
 pub enum WorkRefusal {
     ReceiptExpired,
-    /// A message that was sent together with an acknowledgement (a finish) is a duplicate. The message's id follows the
-    /// refusal's word.
+    /// A message that was sent together with a job's acknowledgement is a duplicate. In the reply, the message's id
+    /// follows `already_stored`.
     AlreadyStored,
     /// The settings of a group contradict each other.
     BadSettings,
@@ -86,17 +86,19 @@ pub enum WorkRefusal {
     TooManyMarks,
     /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
-    /// The job was cancelled. Although the command is refused, it releases the job's key. The exception is a refused
-    /// extension, which leaves the key locked.
+    /// The job was cancelled. The refused command still unlocks the job's key, unless it was a request to extend the
+    /// deadline.
     Cancelled,
     /// The group's backlog contains too many cancelled jobs that the group has not reached yet.
     TooManyCancelled,
     /// The queue has too many pending jobs. Further jobs can be retried or cancelled only after its workers have caught
     /// up.
     TooManyPending,
-    /// A step, a wait or a join breaks a rule or a limit. The receipt stays valid.
+    /// The request breaks a rule or a limit for a job's steps, or for its waits for signals or child jobs. The worker's
+    /// receipt for the job stays valid.
     StepRefused,
-    /// A join has listed different child jobs than in an earlier run, so the job is dead now.
+    /// A rerun of the handler has started other child jobs than an earlier run did at the same step. The job is now
+    /// dead.
     OtherChildren,
     /// The signal was refused, and was not stored for the job.
     SignalRefused,

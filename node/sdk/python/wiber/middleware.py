@@ -30,8 +30,8 @@ class NewJob:
 class Middleware:
     """The base class for middleware. Override any of the methods, and pass an instance to `wiber.use`.
 
-    The enqueue or attempt runs at the method's `yield`, which raises any error from it. Instead of yielding, a
-    method can return a context manager.
+    Each method yields once. The wrapped enqueue or attempt runs during that `yield`, and its errors are raised
+    there. Instead of yielding, a method can return a context manager.
     """
 
     def enqueue(self, job: NewJob) -> Iterator[None]:

@@ -12,7 +12,10 @@ import type { Fields } from "./message.js";
 import { used } from "./middleware.js";
 import { after, Latch } from "./time.js";
 
-/** The time limit for the hooks of a dead job. After 60 s, the cluster offers a crashed job to another worker. */
+/**
+ * The time limit for a dead job's `onDead` hooks. It is well below the 60 s after which the cluster asks another
+ * worker to report a crashed job.
+ */
 const HOOKS_MS = 30_000;
 const ASK_MS = 2_000;
 
@@ -69,8 +72,8 @@ export async function reportCrashes(shift: Shift, queue: string): Promise<void> 
 
 async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise<Crashed | null> {
   await learnLimit(shift, cluster, queue);
-  // Send `CRASHED` as a read, so that a failure does not revoke the connection. This is safe, because it does no harm
-  // if the cluster's offer of a crashed job is lost or repeated.
+  // Mark `CRASHED` as a read, so that after a failure the client need not have the cluster revoke the connection. This
+  // is safe: the command only asks for a crashed job, and a lost or repeated answer does no harm.
   return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 

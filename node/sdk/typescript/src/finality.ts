@@ -1,6 +1,6 @@
 /**
- * Marks errors as final, so that the job is not retried. An error is final if a retry would be useless, or would
- * run a step's function again.
+ * Marks errors as final, which means that the job is not retried. An error is final if a retry would be useless, or
+ * if a retry would run the function of one of the job's steps a second time.
  */
 
 import { types } from "./builtins.js";
@@ -12,21 +12,18 @@ import { log } from "./log.js";
 /** The maximum number of causes of an error to inspect. */
 const MAX_CAUSES = 1_000;
 /**
- * The errors that are marked as final. If an error comes from a child job, it maps to the name of that child's
- * join.
+ * The errors after which a job is not retried. For an error from a child job, the value is the name of the step
+ * that waited for that child.
  */
 const marked = shared("final errors", new WeakMap<object, string | undefined>());
 const invalid = shared("invalid messages", new WeakSet<object>());
 /**
- * Errors about invalid stored data. They are not final, because a worker with another version of the program could
- * accept the data.
+ * Errors about invalid stored data. The job is still retried, because a worker with another version of the program
+ * could accept the data.
  */
 export const ofOtherVersion = shared("errors of versions", new WeakSet<object>());
 
-/**
- * Marks an error that occurred while building a message or encoding a step's value, and returns the same error. The
- * error's class does not change.
- */
+/** Marks `error` as caused by an invalid message or step value, and returns it. The error's class does not change. */
 export function asInvalid(error: unknown): unknown {
   if (types.isNativeError(error)) invalid.add(error);
   const scope = current.getStore();
@@ -57,8 +54,9 @@ export function final<T extends Error>(error: T, join?: string): T {
 }
 
 /**
- * Classifies a handler's error. `isFinal` is true if the job must be dead at once. If the error comes from a child
- * job, `join` names the child's join, so that a retry can rerun that join's failed children.
+ * Classifies a handler's error. `isFinal` is true if the job must fail for good, without further attempts. If the
+ * error comes from a child job, `join` names the step that waited for that child, so that a retry can rerun the
+ * step's failed children.
  */
 export function finalityOf(error: unknown): { isFinal: boolean; join: string | undefined } {
   const causes = [...causesOf(error)];

@@ -10,7 +10,10 @@ import { allReady, type Message } from "./message.js";
 import type { StepStore } from "./steps.js";
 import type { Stored } from "./store.js";
 
-/** The context of a step's function, or of a join's iterable. The scope of a join has no `batch`. */
+/**
+ * The context in which a piece of handler code runs: either a step's function, or an iterable that yields child
+ * jobs. The latter has no `batch`.
+ */
 export class Scope {
   state: "running" | "returned" | "stored" | "failed" = "running";
   /**
@@ -24,13 +27,13 @@ export class Scope {
    */
   isRefused = false;
   /**
-   * The messages that a join's iterable enqueues while it lists the children. They are stored in an extra step,
-   * because later runs of the handler skip the iterable and would not enqueue them again.
+   * The messages that are enqueued as a side effect while an iterable yields child jobs. They are stored in an
+   * extra step, because later runs of the handler skip the iterable and would not enqueue them again.
    */
   listed: Batch | undefined;
   /**
-   * The messages that callbacks enqueued while this scope's code ran, but outside any step's async context. Each
-   * maps to its current batch, the job's finish, which is stored when the job ends. `adopt` moves the messages to
+   * The messages that were enqueued while this scope's code ran, but by callbacks outside any step's async context.
+   * For now they are in the batch that is stored when the job ends, which is the map's value. `adopt` moves them to
    * the step's batch.
    */
   readonly loose = new Map<Part, Batch>();
@@ -43,8 +46,8 @@ export class Scope {
   ) {}
 
   /**
-   * Whether later runs of the handler skip this scope's code. That is the case once this scope or an enclosing
-   * scope is stored.
+   * Whether later runs of the handler skip this scope's code. They do once this scope's step, or an enclosing one,
+   * has been stored in the cluster.
    */
   get isSkipped(): boolean {
     return this.state === "stored" || Boolean(this.outer?.isSkipped);
@@ -52,7 +55,7 @@ export class Scope {
 
   async run<T>(work: () => T): Promise<Awaited<T>> {
     try {
-      // Wrap `work` in an async function. If `work` returns a thenable, its `then` method is then called inside this
+      // `work` can return a promise-like object. The async wrapper makes that object's `then` method run inside this
       // scope too.
       const value = await current.run(this, async () => work());
       this.state = "returned";
@@ -64,8 +67,8 @@ export class Scope {
   }
 
   /**
-   * Moves the messages in `loose` from the job's finish to `batch`. Skips those that another step has already
-   * moved.
+   * Moves the messages in `loose` to `batch`, out of the batch that is stored when the job ends. Skips those that
+   * another step has already moved.
    */
   adopt(batch: Batch): void {
     for (const [part, finish] of this.loose) {
@@ -103,9 +106,8 @@ export function runningScope(store?: StepStore): Scope | undefined {
 }
 
 /**
- * Returns the running step that a new message belongs to, if any. The message must be stored together with that
- * step. If `target` is a cluster, only steps of jobs in that cluster count. If `target` is a store, only steps of
- * that store's job count.
+ * Returns the running step, if any, together with which a new message must be stored. `target` limits the search: a
+ * cluster to the steps of jobs in that cluster, and a `StepStore` to the steps of its own job.
  */
 export function stepFor(target: Cluster | StepStore): Scope | undefined {
   for (let scope = current.getStore(); scope; scope = scope.outer) {

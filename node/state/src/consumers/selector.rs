@@ -22,8 +22,8 @@ pub struct Selector<'a> {
     pub filters: &'a [Pattern],
     /// Below this offset, only the newest record of each key is wanted.
     pub newest_below: u64,
-    /// If true, a record without a key matches no filter, as groups require. If false, the filters are matched against
-    /// the topic's name in place of the missing key.
+    /// Decides how a record without a key is filtered. If true, it matches no filter, which is the rule for consumer
+    /// groups. If false, the topic's name stands in for the key.
     pub needs_key: bool,
 }
 
@@ -48,7 +48,8 @@ impl<'a> Selector<'a> {
         Self::max_visits_for(self.filters, most)
     }
 
-    /// Like [`Self::max_visits`], for a search that tests these `filters`.
+    /// Returns the maximum number of records to visit in one step of a search: `most`, or fewer if `filters` are many
+    /// or long.
     pub fn max_visits_for<'p>(filters: impl IntoIterator<Item = &'p Pattern>, most: usize) -> usize {
         let affordable = SEARCH_STEP_BUDGET / filters.into_iter().map(Pattern::cost).sum::<u64>().max(1);
         usize::try_from(affordable).map_or(most, |visits| visits.max(FEWEST_VISITS).min(most))
@@ -85,8 +86,8 @@ impl<'a> Selector<'a> {
                 && (self.matches_without_key() || topic.count_untracked(from..u64::MAX) == 0))
     }
 
-    /// Returns the offset where a search should resume, so that it skips only unwanted records after `from`. If the
-    /// filters match few keys, returns the offset of the next record with one of those keys. Otherwise returns `from`.
+    /// Lets a search at `from` jump over unwanted records, and returns the offset to resume at. If the filters match
+    /// few keys, this is the offset of the next record with one of those keys. Otherwise it is `from`.
     pub fn skip_unwanted(&self, topic: &Topic, from: u64) -> u64 {
         let end = topic.high_watermark + 1;
         let most = usize::try_from(end.saturating_sub(from) / RECORDS_PER_KEY)

@@ -93,11 +93,11 @@ pub struct DedupWindow {
     limits: WindowLimits,
     /// The remembered ids, oldest first.
     queue: VecDeque<RememberedId>,
-    /// How many ids have left the queue so far. Ids are numbered from 0 as they are added, so this is also the number
-    /// of the oldest id in the queue.
+    /// How many ids have been removed from `queue` so far. Ids are numbered from 0 as they are added, so this is also
+    /// the number of the oldest remaining id.
     forgotten: u64,
-    /// Maps the key of each id in the queue to the id's number. The map is split into several tables, to keep each
-    /// rehash short.
+    /// Finds a remembered id in `queue`: maps the id's key to its number. The map is split into several tables, to keep
+    /// each rehash short.
     numbers: Box<[HashTable<u64>; TABLE_COUNT]>,
     /// For each producer, the highest sequence number among the ids that the window has forgotten.
     pub producers: ForgottenIds,
@@ -111,9 +111,10 @@ impl DedupWindow {
         }
     }
 
-    /// Checks `record` for a duplicate id. Returns `None` if the id is new. Returns the outcome to report if the id is
-    /// in the window, or is so old that it could have left the window. `scope` separates the topic's ids from the ids
-    /// of a deleted topic with the same name.
+    /// Checks whether `record` repeats an id. Returns `None` if the id is new, and otherwise the outcome to report to
+    /// the publisher. An id so old that it could have been forgotten is reported as expired.
+    ///
+    /// `scope` separates the topic's ids from the ids of a deleted topic with the same name.
     ///
     /// # Panics
     /// In a build for tests, if the record is a message of a stream.
@@ -168,9 +169,9 @@ impl DedupWindow {
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
-        // The key can already be in the table. A stream with a shorter duplicate window accepts an id again while the
-        // first occurrence is still in the queue. Overwrite the table's entry, so that a lookup finds the newest
-        // occurrence.
+        // Overwrite any existing table entry for this id, so that a lookup finds the newest occurrence. An id can be
+        // remembered twice, because a stream with a short duplicate window accepts it again before it is forgotten
+        // here.
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_index(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
@@ -232,8 +233,8 @@ impl DedupWindow {
         self.forgotten += 1;
     }
 
-    /// Checks the hash tables against the queue. Every number in a table must belong to an id in the queue. Looking up
-    /// any id of the queue must find its newest occurrence.
+    /// Checks that the hash tables agree with `queue`, the list of remembered ids. Every table entry must refer to an
+    /// id in that list. Looking up any listed id must find its newest occurrence.
     pub(super) fn is_consistent(&self) -> bool {
         let numbers = self.forgotten..self.forgotten + self.queue.len() as u64;
         self.numbers

@@ -1,6 +1,7 @@
-//! The cards of all queues, and their indexes. `number` identifies a queue's *register*, and a *slot* is the position
-//! of a card in that register. Cards are stored in *pages* of 32 slots. Only the pages are saved, and the indexes are
-//! rebuilt from them.
+//! Stores and indexes the state of the jobs in all queues. One job's state is a *card*. `number` identifies a queue,
+//! and a *slot* is a card's position in that queue.
+//!
+//! Cards are stored in *pages* of 32 slots. Only the pages are saved, and the indexes are rebuilt from them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::{invariant::Invariant, journal::Journaled, mutant, sorted::reindex};
 
-/// Identifies a page: `(register number, first slot of the page)`.
+/// Identifies a page of stored job states: `(number of the queue, the page's first position in that queue)`.
 pub(crate) type PageKey = (u64, Slot);
 
 #[derive(Clone, Debug, Default)]
@@ -30,36 +31,37 @@ struct Indexes {
     /// The pages, sorted by the `finished_ms` of their [`PageTimers`]. `by_due` sorts them by `due_ms`.
     by_finish: BTreeSet<(u64, PageKey)>,
     by_due: BTreeSet<(u64, PageKey)>,
-    /// Finds cards by the hash of their unique name. `names`, `keys`, `letters` and `crashes` each index one field of
-    /// [`IndexedValues`].
+    /// Finds jobs by the hash of their unique name. `names`, `keys`, `letters` (dead letters) and `crashes` each index
+    /// one field of [`IndexedValues`].
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
-    /// `(register number, offset)` for each card in `letters`.
+    /// `(number of the queue, offset of the job)` for each job that has a dead letter.
     lettered: BTreeSet<(u64, u64)>,
     crashes: BTreeSet<((u64, u64), u64)>,
-    /// The number of cards by register number. Empty registers have no entry.
+    /// For each queue's number, how many jobs have a stored state. A count of 0 has no entry.
     counts: BTreeMap<u64, u64>,
     open_steps: u64,
     finished: u64,
     bytes: usize,
 }
 
-/// The fields of a card that the indexes and counters use. An edit computes them before and after the change, to find
-/// out which indexes need an update.
+/// The values from a job's stored state that the indexes and counters use. Each edit compares them before and after the
+/// change, to find the indexes that need an update.
 #[derive(Clone, Copy, Default)]
 struct IndexedValues {
     name: Option<(u64, u64)>,
     key: Option<u64>,
-    /// `(register number, offset of the dead letter)`. The fields `name` and `key` omit the register number, because it
-    /// is part of their hashes.
+    /// `(number of the queue, offset of the dead letter)`. The fields `name` and `key` omit the queue's number, because
+    /// it is part of their hashes.
     letter: Option<(u64, u64)>,
-    /// Set if the job died by a crash or timeout that no worker has reported yet. The value is `(register number,
-    /// earliest time for a worker to claim the report)`.
+    /// Set if the job died by a crash or timeout that no worker has reported yet. The value is `(number of the queue,
+    /// earliest time at which a worker can be asked to report it)`.
     crash: Option<(u64, u64)>,
-    /// The card's weight towards `max_ended_jobs`: 1 for the card plus 1 for each step, because steps use memory too.
+    /// How much this job counts towards `max_ended_jobs`: 1, plus 1 for each of its steps, because steps use memory
+    /// too.
     ///
-    /// The weight is 0 until the card can be removed. Until then, the card's steps count in `open_steps` instead.
+    /// The value is 0 until the job's stored state can be removed. Until then, its steps count in `open_steps` instead.
     finished: u64,
     open_steps: u64,
 }
@@ -139,7 +141,8 @@ impl Cards {
         self.indexes.open_steps
     }
 
-    /// Returns the number of cards and steps that count for `max_ended_jobs`.
+    /// Returns the count that `max_ended_jobs` limits: one for each ended job whose state can be removed, plus one for
+    /// each of its steps.
     pub(crate) fn finished_count(&self) -> u64 {
         self.indexes.finished
     }
@@ -177,8 +180,8 @@ impl Cards {
         self.pages.range(key..).next().map(|(key, _)| *key)
     }
 
-    /// Returns `(end time, page)` for each page that has removable cards, sorted by end time. A page's end time is the
-    /// earliest `Card::finished_ms` among its cards.
+    /// Returns `(end time, page)` for each page with ended jobs that can be removed, sorted by end time. A page's end
+    /// time is the earliest `Card::finished_ms` among its jobs.
     pub(crate) fn pages_by_end_time(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }
@@ -212,7 +215,7 @@ impl Cards {
             .unwrap_or(origin)
     }
 
-    /// Returns the slots of the cards that have this unique name.
+    /// Returns the queue positions of the jobs that have this unique name.
     pub(crate) fn slots_with_unique_name(&self, name: (u64, u64)) -> impl Iterator<Item = Slot> {
         let later = self.indexes.names.range((name, Slot::Offset(0))..);
         later
@@ -229,7 +232,8 @@ impl Cards {
             .map(|(_, offset)| *offset)
     }
 
-    /// Searches the dead-letter offsets `letters` for the first letter that a card refers to. Returns that card's slot.
+    /// Finds the first dead letter in the offset range `letters` that belongs to a stored job of the queue `number`.
+    /// Returns that job's position in the queue.
     pub(crate) fn first_slot_with_letter(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
         let mut found = self
             .indexes
@@ -238,7 +242,7 @@ impl Cards {
         found.next().map(|(_, offset)| Slot::Offset(*offset))
     }
 
-    /// Returns the offset of the last job before `end` that has a dead letter, in the register `number`.
+    /// Returns the offset of the last job before `end` that has a dead letter. `number` identifies the queue.
     pub(crate) fn last_with_letter(&self, number: u64, end: u64) -> Option<u64> {
         let last = self
             .indexes
@@ -248,8 +252,8 @@ impl Cards {
         last.map(|(_, offset)| *offset)
     }
 
-    /// Returns the slot of the next job that died by a crash or timeout and that a worker can claim at `now_ms`. The
-    /// worker then reports the death to its application.
+    /// Returns the queue position of the next job whose death by crash or timeout can be offered to a worker at
+    /// `now_ms`. The worker then reports the death to its application.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes
@@ -267,8 +271,8 @@ impl Cards {
         self.edit_page((number, slot.page_start()), |page| page.set(slot, Some(card)));
     }
 
-    /// Applies `change` to a card, and returns the new card, or `None` if the slot is empty. `change` must not alter
-    /// the id or serial.
+    /// Applies `change` to a job's stored state, and returns the new state. Returns `None` if nothing is stored at
+    /// `slot`. `change` must not alter the job's id or serial number.
     pub(crate) fn edit(&mut self, number: u64, slot: Slot, change: impl FnOnce(&mut Card)) -> Option<Card> {
         let (old, card) = self.edit_page((number, slot.page_start()), |page| {
             let mut card = page.get(slot)?;
@@ -282,7 +286,8 @@ impl Cards {
         Some(card)
     }
 
-    /// Removes and returns a card. The caller must release or reuse the card's notes and labels.
+    /// Removes and returns a job's stored state. The results, errors and labels that it refers to stay stored, so the
+    /// caller must release or reuse them.
     pub(crate) fn remove(&mut self, number: u64, slot: Slot) -> Option<Card> {
         let card = self.get(number, slot)?;
         self.edit_page((number, slot.page_start()), |page| page.set(slot, None));

@@ -1,7 +1,7 @@
-//! A *page* holds the encoded cards of 32 consecutive slots (positions in a queue). Cards stay encoded, because decoded
-//! cards would take five times the memory.
+//! Stores the state of jobs in *pages*. A page covers 32 consecutive positions in a queue, and holds one `Card` (a
+//! job's stored state) per job. Cards stay encoded, because decoded cards would take five times the memory.
 //!
-//! A page repeats (`{ }*`) three consecutive fields for each card:
+//! A page has three fields for each card (`{ }*` means repetition):
 //!
 //! ```text
 //! page = { position: u8 · length: u16 · card }*      sorted by position
@@ -28,13 +28,15 @@ pub(crate) struct Page {
     pub times: PageTimers,
 }
 
-/// The earliest end time and the earliest deletion time among a page's cards, by the replicated clock. One timer per
-/// page is cheaper than one per card. A stored time can be too early. It is corrected when the page is processed.
+/// The timers for a page of stored jobs: when the first of them ended, and when the first deletion is due. One timer
+/// per page is cheaper than one per job.
+///
+/// The times are by the replicated clock. A stored time can be too early, and is corrected when the page is processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PageTimers {
     /// The earliest [`Card::finished_ms`] of the page's cards.
     pub finished_ms: Option<u64>,
-    /// The earliest time when one of the page's cards, or the data of its job, must be deleted.
+    /// The earliest time at which something must be deleted for one of the page's jobs: its stored state or its data.
     pub due_ms: Option<u64>,
 }
 
@@ -75,7 +77,8 @@ impl Page {
         self.bytes.len() + 24
     }
 
-    /// Returns `(position in the page, byte range)` for each card. The range includes the card's three-byte header.
+    /// Returns `(position in the page, byte range)` for each job's encoded state. The range includes the three-byte
+    /// header.
     fn card_ranges(&self) -> impl Iterator<Item = (u8, Range<usize>)> {
         let mut next = 0;
         std::iter::from_fn(move || {

@@ -28,8 +28,8 @@ pub(crate) fn has_version(topic: &Topic, stamp: Option<TopicVersion>) -> bool {
     stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
 
-/// The kinds of parts, in the order in which they are sent. Most parts apply to the topic of the record that carries
-/// them.
+/// One piece of a restore from a backup. The variants are listed in the order in which they are sent. Most apply to the
+/// topic of the log record that carries them.
 #[derive(Debug)]
 pub(crate) enum RestorePart {
     /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty, or unchanged
@@ -48,8 +48,8 @@ pub(crate) enum RestorePart {
     /// A placeholder that uses up the offset of a deleted record. A topic's records in one entry must have consecutive
     /// offsets, so a gap cannot simply be left out.
     Filler,
-    /// Extends the topic's lane index up to the offset `end`, so that `Open` need not build the whole index in one
-    /// entry.
+    /// Extends the topic's index of jobs by lane, up to the offset `end`. Building the index in pieces spares `Open`
+    /// from building all of it in one log entry.
     Lanes {
         parts: u64,
         end: u64,
@@ -60,13 +60,14 @@ pub(crate) enum RestorePart {
         serial: u64,
         place: NotePlace,
     },
-    /// A join without its children. The topic of this log record names the parent's queue.
+    /// A parent job's wait for its child jobs, without the list of children. The topic of this log record names the
+    /// parent's queue.
     Join {
         id: u64,
         join: Join,
     },
-    /// The next batch of children of the join `id`. A child's `number` is not a register number here: it is the index
-    /// of the child's queue in the restore's sorted list of topics.
+    /// The next batch of child jobs that a parent waits for. `id` identifies the wait. Here, a child's `number` is not
+    /// the usual number of its queue, but the queue's index in the restore's sorted list of topics.
     Children {
         id: u64,
         children: Vec<Child>,
@@ -76,12 +77,13 @@ pub(crate) enum RestorePart {
         group: Arc<str>,
         piece: Bytes,
     },
-    /// A piece of the encoded [`FinalPart`], which can be larger than an entry.
+    /// A piece of the encoded [`FinalPart`]. The whole can be too large for one log entry.
     Stage(Bytes),
     Open,
-    /// Resumes the `JoinTask` of the join with this id. A restored task is paused until the groups are restored.
+    /// Resumes the background work (`JoinTask`) of a parent's wait for its child jobs. The value is the wait's id. Such
+    /// work stays paused until the groups are restored.
     Chore(u64),
-    /// Restores one delayed message. The message could be due at once, so these parts are sent after `Open`.
+    /// Restores one delayed message. Sent after `Open` has opened the topics, because the message could be due at once.
     Delayed {
         due: DueTime,
         content: u64,
@@ -113,9 +115,8 @@ pub(crate) struct Message {
     pub is_light: bool,
 }
 
-/// The data that a restore installs last: the groups, the joins, and each topic's last offset and deletion counters.
-/// This data refers to records and cards, so it must wait until those have arrived. `RestorePart::Open` then installs
-/// it.
+/// The data that a restore installs last: the groups, and each topic's last offset and deletion counters. It refers to
+/// records and to the stored state of jobs, so `RestorePart::Open` installs it only after those have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct FinalPart {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.

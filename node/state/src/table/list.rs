@@ -1,5 +1,7 @@
-//! A compact sorted list. Each item consists of `N` numbers, and the first number is its sort *key*. All but the newest
-//! items are packed into pages, so a change moves at most one page of items. A *slot* is a position in a page.
+//! A compact sorted list. Each item consists of `N` numbers, and is sorted by the first one, its *key*.
+//!
+//! The newest items are stored unpacked, and the rest in packed pages. So a change moves at most one page of items. A
+//! *slot* is a position in a page.
 
 use std::{collections::VecDeque, ops::Range};
 

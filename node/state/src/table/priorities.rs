@@ -8,8 +8,8 @@ use super::{KeyOffsets, PRIORITIES, Row, RowTable, rank_of};
 /// Selects the records of one lane or one key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subset<'a> {
-    /// `(parts, name)` of a lane, where `parts` is the number of key parts that form lane names. With 0 parts, the lane
-    /// is the whole topic.
+    /// One lane, as `(parts, name)`. A job's lane is named after the first `parts` parts of its key. If `parts` is 0,
+    /// the lane is the whole topic.
     Lane(u64, &'a str),
     Key(&'a str),
 }

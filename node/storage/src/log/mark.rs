@@ -32,11 +32,11 @@ impl Log {
         }
     }
 
-    /// Sets the hash that the log continues from after it is emptied. `mark` comes from another log, so the two logs
-    /// stay comparable. This has an effect only if the next purge deletes all entries and ends at the index of `mark`.
-    /// Installing a snapshot causes such a purge.
+    /// Makes this log continue the running hash of another log, so that the two stay comparable. `mark` is the other
+    /// log's hash at some index.
     ///
-    /// If the process ends before the purge is on disk, the log starts a new chain of hashes instead.
+    /// This has an effect only if the next purge deletes all entries and ends at that index, as happens when a snapshot
+    /// is installed. If the process ends before the purge is on disk, the log starts a new chain of hashes instead.
     pub fn continue_chain(&self, mark: Mark) {
         self.inner.shared.lock().next_chain = Some(mark);
     }
@@ -69,8 +69,8 @@ impl Log {
                 hash: header.prefix_hash,
                 entry_crc: None,
             };
-            // Return no mark for an entry before the start of the hash chain. A log that was emptied has no hash over
-            // its earlier entries.
+            // Return `None` if the log's running hash starts after `index`. This happens in a log that was emptied,
+            // which has no hash over its earlier entries.
             return Ok(Some(mark).filter(|mark| mark.from <= index));
         }
         let path = segment_path(&self.inner.dir, segment.base_index);

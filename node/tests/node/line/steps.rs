@@ -1,4 +1,5 @@
-//! Tests the verbs for steps. Each refusal must get one answer, store nothing, and leave the connection usable.
+//! Tests the line protocol's commands for job steps. A refused command must get exactly one answer, store nothing, and
+//! leave the connection usable.
 
 use crate::support::{cluster::Cluster, conn::Conn, rows::parse_record};
 

@@ -15,7 +15,7 @@ use crate::view::{ClusterView, LiveFrame};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PageFrame {
     pub frame: LiveFrame,
-    /// The nodes whose `tail` is left out of the frame, because it has not changed.
+    /// The nodes whose newest log entries (`tail`) are left out of the frame, because they have not changed.
     pub same_tail: Vec<String>,
 }
 

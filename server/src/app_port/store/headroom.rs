@@ -8,7 +8,7 @@ use wiber_protocol::status::{DiskStatus, LimitUse, NodeStatus};
 
 use crate::app_port::refusal::Refusal;
 
-/// The reserve for the backend is `1 / RESERVE_DIVISOR` of the topic limit, and the same share of a disk.
+/// Users must leave `1 / RESERVE_DIVISOR` of the topic limit and of each disk free for the application's backend.
 const RESERVE_DIVISOR: u64 = 5;
 /// Maximum disk space that is reserved for the backend, however large the disk is.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
@@ -75,7 +75,8 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    /// Subtracts a message from the capacity that users may use, or refuses the message if it does not fit.
+    /// Charges a message against the disk space and the number of topics that are left for users. Refuses the message
+    /// if it does not fit.
     pub(super) fn admit_message(
         &mut self,
         room: FreeCapacity,
@@ -90,9 +91,9 @@ impl Headroom {
             self.topics
                 .try_consume(room.topics, 1, now)
                 .ok_or(Refusal::TOO_MANY_TOPICS)?;
-            // Extend the estimate's validity until a status can show this new topic. If the estimate expired earlier,
-            // an outdated status would replace it, and one burst of new topics could use up the backend's whole
-            // reserve.
+            // Keep using this local count of free topics until the nodes' status includes the new topic. Otherwise an
+            // outdated status would reset the count, and a burst of new topics could use up the share that is reserved
+            // for the backend.
             self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
         }
         Ok(())

@@ -4,7 +4,8 @@
 use tokio::sync::{mpsc, oneshot};
 use wiber_client::{Client, ReadError};
 
-/// Maximum number of topics in one batch, and also the capacity of the queue of questions. Further users wait.
+/// Maximum number of topics that are checked in one request. As many checks can be queued, and further callers wait for
+/// room.
 const MAX_BATCH_TOPICS: usize = 512;
 
 type Question = (String, oneshot::Sender<Result<bool, ReadError>>);

@@ -76,7 +76,7 @@ impl Command {
 pub(crate) struct Connect {
     #[prost(string, tag = 1)]
     pub token: String,
-    /// The client's saved position in each channel of the claim `channels`.
+    /// The client's saved position in each channel that its token lists in the `channels` claim.
     #[prost(btree_map = "string, message", tag = 3)]
     pub subs: BTreeMap<String, Subscribe>,
 }
@@ -101,7 +101,8 @@ pub(crate) struct Subscribe {
     pub filter: Option<Ignored>,
     #[prost(int64, tag = 14)]
     pub flag: i64,
-    /// 0 for a stream. Maps and polls have other numbers.
+    /// The type of the subscription. 0 means a stream, and other numbers mean the protocol's map and poll
+    /// subscriptions.
     #[prost(int32, tag = 15)]
     #[serde(rename = "type")]
     pub kind: i32,

@@ -145,7 +145,8 @@ pub(crate) struct Subscribed {
     pub was_recovering: bool,
 }
 
-/// Tells the client its new position in a channel that the token's claim `channels` subscribed it to.
+/// Tells the client its new position in a channel. Applies to the channels that the client is subscribed to through its
+/// token (the `channels` claim).
 #[derive(PartialEq, Message, Serialize)]
 pub(crate) struct Repositioned {
     #[prost(bool, tag = 1)]

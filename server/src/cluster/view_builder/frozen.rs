@@ -4,7 +4,7 @@ use super::{ViewBuilder, causal_order::TermPhase};
 use crate::cluster::{event_texts::EventText, pace::Urgency};
 
 impl ViewBuilder {
-    /// Marks the node, and lists the change. Returns the text of the cluster event.
+    /// Marks the node as frozen or resumed, and adds the change to the cluster's events. Returns the event's text.
     pub(crate) fn set_frozen(&mut self, node: usize, frozen: bool, at_ms: i64) -> String {
         let statuses = self.nodes.iter().filter_map(|node| node.view.status.as_ref());
         let term = statuses.map(|status| status.term).max().unwrap_or(0);

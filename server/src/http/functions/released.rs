@@ -1,4 +1,4 @@
-//! Makes the eight functions of `wiber_app::api` answer scripts in the same way as the REST routes do.
+//! Makes the eight server functions of `wiber_app::api` behave like the REST routes when a script calls them.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Respo
             .insert(header::ACCEPT, HeaderValue::from_static("application/json"));
     }
     if is_json {
-        // The function itself reports invalid JSON.
+        // Ignore invalid JSON here, because the server function reports it later.
         let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(&body).unwrap_or_default();
         keys.extend(fields.into_iter().filter_map(|(key, value)| value.map(|_| key)));
     } else {

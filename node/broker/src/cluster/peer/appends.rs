@@ -59,9 +59,9 @@ async fn run_stream(
                 return Some(());
             }
             let accepted = accepted_entries(replica, &append);
-            // Pass a probe to the engine even on a full disk. A probe is an append that begins beyond the end of this
-            // log. The engine's answer tells the leader where this log ends. The leader needs that answer before it can
-            // send a snapshot.
+            // A *probe* is an append that begins beyond the end of this log. Pass it to the Raft engine even on a full
+            // disk: the answer tells the leader where this log ends, which the leader must know before it can send a
+            // snapshot.
             let is_probe = || {
                 waiting.is_empty()
                     && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)

@@ -1,11 +1,11 @@
 //! Decides which entries a follower accepts on a full disk.
 //!
-//! The follower refuses new records, but uses its reserved disk space for entries without records: a membership change,
-//! a retention decision, or the first entry of a leader's term. Without those entries, strong reads would fail, and
-//! retention could not free disk space. A log has no gaps, so to store one of those entries the follower must also
-//! accept the records that precede it.
+//! The follower refuses new records. It still stores entries without records, in its reserved disk space: a membership
+//! change, a retention decision, or the first entry of a leader's term. Otherwise strong reads would fail, and
+//! retention could not free disk space. A log has no gaps, so to store such an entry the follower must also accept the
+//! records that precede it.
 //!
-//! The chunks that log cleaning writes count as records. While the leader itself refuses new records,
+//! Old records that log cleaning copies forward count as new records here. While the leader itself refuses new records,
 //! [`crate::write::disk_space`] lets the follower accept more kinds of entries.
 
 use wiber_protocol::{

@@ -32,7 +32,8 @@ pub(crate) struct StartupRepair<'a> {
     pub log: ClosedLog,
     pub options: &'a LogOptions,
     pub links: &'a Links,
-    /// The other nodes in `cluster.yaml`. The members are unknown until the log is open.
+    /// The other nodes in `cluster.yaml`. They stand in for the cluster's real members, which are unknown until the log
+    /// is open.
     pub others: Vec<Member>,
     pub timings: &'a Timings,
     pub repairs: &'a Repairs,
@@ -102,7 +103,8 @@ impl StartupRepair<'_> {
 struct PeerLogGrowth {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
-    /// For how many more rounds of requests this node assumes that the other nodes have a leader.
+    /// Counts down the polls of the other nodes since their longest log last grew. While it is above 0, this node
+    /// assumes that they have a leader.
     rounds_left: u32,
 }
 

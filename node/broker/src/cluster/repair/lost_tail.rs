@@ -29,11 +29,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// were acknowledged.
 const ROUNDS_BEFORE_WARNING: u32 = 20;
 
-/// Resolves the loss of entries at the end of the log. The *bound* is the highest log id that a lost entry could have
-/// had. Asks the other members repeatedly, until the bound is at or below this node's last entry. Then marks the lost
-/// tail as settled.
+/// Waits until it is safe to go on without the entries that were lost from the end of this node's log, then marks the
+/// loss as settled.
 ///
-/// `given_up` is the value of `--give-up-entry`. If it is the index of the first lost entry, the bound is dropped.
+/// Asks the other members repeatedly. Their answers lower `bound`, the highest log id that a lost entry could have had.
+/// The wait ends when this node's log reaches `bound`.
+///
+/// `given_up` is the value of `--give-up-entry`. If it is the index of the first lost entry, the node does not wait.
 pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
     let (bound, from) = (replica.log.lost_entries_bound(), lost.from);
     if given_up == Some(from) {
@@ -87,8 +89,8 @@ fn waiting_message(from: u64, silent: &[String]) -> String {
     )
 }
 
-/// Asks each other member for its last log id, and stores the answers in `ends`. Then lowers the bound by the two rules
-/// in this module's header. Returns the names of the members that have not answered in any round so far.
+/// Asks each other member for its last log id, and stores the answers in `ends`. Uses them to rule out lost entries, by
+/// the two rules in this module's header. Returns the names of the members that have never answered.
 async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId>>) -> Vec<String> {
     let (bound, members) = (replica.log.lost_entries_bound(), replica.other_members());
     let asked = members.iter().map(|(id, member)| async move {
@@ -102,8 +104,9 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
     let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
     silent.sort();
-    // Lower the bound only if the membership is known. A log that has lost all entries knows no members, so an empty
-    // `silent` would not mean that all members have answered.
+    // Once all members have answered, no lost entry can matter beyond the end of their longest log. But first check
+    // that the members are known: a log that has lost all entries lists none, so `silent` would be empty although
+    // nobody has answered.
     if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
         bound.lower_to(ends.values().copied().max().flatten());
     }
@@ -132,8 +135,8 @@ async fn fetch_last_log_id(replica: &Replica, id: RaftId, member: &Member) -> Op
     }
 }
 
-/// Returns whether the member that answered with `vote` still leads in that term. The vote alone is no proof: a former
-/// leader still has the same vote after a restart, and could have lost entries itself.
+/// Returns whether the member `id` is still the leader in the term of `vote`, the vote that it reported. The vote alone
+/// is no proof: a former leader keeps its vote after a restart, in which it could have lost entries too.
 async fn is_still_leader(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
     if !vote.committed || vote.voted_for != id || vote.term < replica.log.voted_term() {
         return false;

@@ -21,8 +21,8 @@ use crate::{
 const MAX_NEWS_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Returns the news that follow the position `after`, and waits a short time if there is none. If `after` is `None`,
-    /// returns only the current position.
+    /// Returns the changes to conversations since the position `after`, and waits briefly if there are none. If `after`
+    /// is `None`, returns only the current position.
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
         self.rights.check_follow(">")?;
         let Some(after) = after else {
@@ -49,9 +49,9 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // End the page at the index that was last announced to watchers, not at the state's applied index. The state can
-    // already include an entry whose news are not recorded yet, and the page would skip those news. Fall back to the
-    // state's index only if this process has not announced any entry yet.
+    // End the page at the last log index that was announced to watchers. The state can be further ahead, at an entry
+    // whose conversation changes are not recorded yet, and a page that ended there would skip them. Use the state's
+    // index only if this process has not announced any entry yet.
     let (loaded, announced) = (
         replica.applied_index(),
         *replica.watermarks.watch_applied().borrow(),

@@ -61,7 +61,8 @@ impl JobError {
         Self::deferred(delay, DeferScope::Group)
     }
 
-    /// Like [`Self::defer`], and no other job of its lane starts until then.
+    /// Like [`Self::defer`], but also holds back the other jobs in the same lane (a subdivision of the queue) for
+    /// `delay`.
     pub fn defer_lane(delay: Duration) -> Self {
         Self::deferred(delay, DeferScope::Lane)
     }

@@ -189,7 +189,7 @@ impl Oracle {
         }
     }
 
-    /// Tells the oracle that nodes start with old data folders.
+    /// Tells the oracle that nodes can start from outdated data folders, and so forget the votes that they have cast.
     pub fn expects_forgotten_votes(&self) {
         self.0.lock().forgets_votes = true;
     }

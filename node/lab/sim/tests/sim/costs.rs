@@ -46,8 +46,8 @@ async fn fill(cluster: &Cluster, jobs: u64) {
     }
 }
 
-/// Acts as a worker. Sends the command `first`, and acknowledges each job that arrives, with the text `then` appended.
-/// Sends the acknowledgements in groups of `at_once`, and stops when `left` is 0.
+/// Acts as a worker: sends the command `first`, and acknowledges each job that arrives. Appends the text `then` to each
+/// `ACK` line. Sends `at_once` acknowledgements at a time, and stops when `left` is 0.
 async fn work(mut wire: Wire, [first, then]: [&str; 2], at_once: usize, left: &Cell<u64>) {
     let mut answers = Vec::new();
     wire.send(first).await;
@@ -117,7 +117,8 @@ fn workers_with_one_job_each_read_a_cleaned_backlog_once() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert!(replica.state().chunk_of("q", JOBS).is_some());
-        // Publish other entries, to push cleaning's chunks out of the log's in-memory cache.
+        // Log cleaning has just copied the jobs. Publish other entries to push those copies out of the log's in-memory
+        // cache.
         let mut wire = connect_to_leader(cluster);
         for _ in 0..100 {
             wire.send(&format!("PUB other {}", "x".repeat(10_000))).await;

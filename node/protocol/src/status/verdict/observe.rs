@@ -7,7 +7,8 @@
 use super::{Leadership, Quorum, QuorumMember, Trouble};
 use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus, Role};
 
-/// Replaces [`NodeStatus::silence_ms`] for nodes of older versions. It is long enough for `network: wan`.
+/// The value to assume for older nodes, which do not report [`NodeStatus::silence_ms`]. It is long enough for `network:
+/// wan`.
 const DEFAULT_SILENCE_MS: u64 = 3_000;
 /// A follower that lacks this many committed entries is far behind.
 const FAR_BEHIND_ENTRIES: u64 = 1_000;
@@ -59,8 +60,8 @@ impl NodeStatus {
         match self.role {
             Role::Leader if self.quorum_ack_ms.is_none() => peer.connected,
             Role::Leader => peer.connected && peer.last_ack_ms.is_some_and(|ms| !self.is_silence(ms)),
-            // If this node runs an older version (it reports no `silence_ms`), do not require an open connection. Such
-            // a follower may connect to other followers only during an election.
+            // Do not require an open connection if this node runs an older version (it reports no `silence_ms`). In
+            // those versions, a follower might not connect to other followers until there is an election.
             _ => (peer.connected || self.silence_ms.is_none()) && !peer.is_suspected(),
         }
     }
@@ -75,7 +76,7 @@ impl PeerStatus {
 
 impl Quorum {
     /// Builds the quorum of `members` from the `statuses` that are currently available. `down` lists the nodes that are
-    /// known to be down. Any other member without a status counts as present if it answers the leader.
+    /// known to be down. A member that has no status and is not in `down` counts as present if it answers the leader.
     pub fn of(members: &MemberList, statuses: &[&NodeStatus], down: &[&str]) -> Self {
         let members = &members.0[..];
         let is_down = |member: &MemberStatus| down.contains(&member.id.as_str());
@@ -112,7 +113,8 @@ impl Quorum {
                 id: member.id.clone(),
                 troubles: troubles(is_present, reported(member), seen),
             });
-            // For the leader's links, only the leader's own measurements count.
+            // Ignore what followers report about their links to the leader. For those links, only the leader's own
+            // measurements count.
             let others =
                 (members.iter().enumerate()).filter(|(to, _)| leading.is_none_or(|(at, _)| at != *to));
             for (to, other) in others {

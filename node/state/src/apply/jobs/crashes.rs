@@ -1,11 +1,11 @@
-//! Offers each job that died by a crash or timeout to one worker, so that the worker can report the death to its
-//! application.
+//! Makes sure that the application hears of a job that died by a crash or timeout. Each such job is offered to one
+//! worker, which reports it.
 //!
 //! If a job's last attempt fails normally, its worker reports the failure. After a crash or a timeout, no worker knows
-//! that the job has died. So the job's card is marked as an unreported crash, until a worker claims the job and
-//! confirms the report. Retrying or cancelling the job also removes the mark.
+//! that the job has died. So the job is marked as unreported until a worker accepts the offer and confirms the report.
+//! Retrying or cancelling the job also removes the mark.
 //!
-//! The reporting worker can crash, too. So a claim expires, and each job is offered only a few times.
+//! The reporting worker can crash, too. So an unconfirmed offer expires and is made again, but only a few times.
 
 use wiber_protocol::{
     job::{AttemptOutcome, CRASH_CLAIM_MS, CRASH_OFFERS},
@@ -26,8 +26,8 @@ fn update_crash_mark(card: &mut Card, change: impl FnOnce(Option<CrashMark>) -> 
 }
 
 impl State {
-    /// Marks a job that has just died as an unreported crash. Does nothing if a worker has answered the job's last
-    /// attempt.
+    /// Marks a job that has just died as crashed, so that a worker reports the crash later. Does nothing unless the
+    /// job's last attempt timed out or lost its worker.
     pub(super) fn mark_unreported_crash(&mut self, number: u64, slot: Slot) {
         self.jobs.cards.edit(number, slot, |card| {
             if let Some((AttemptOutcome::TimedOut | AttemptOutcome::WorkerLost, _)) =
@@ -38,7 +38,8 @@ impl State {
         });
     }
 
-    /// Returns whether a worker could claim an unreported crash in `queue` at `now_ms` of the replicated clock.
+    /// Returns whether `queue` has a job that died by a crash or timeout, and that a worker could now be asked to
+    /// report. `now_ms` is the time of the replicated clock.
     pub fn has_due_crash(&self, queue: &str, now_ms: u64) -> bool {
         self.next_claimable_crash(queue, now_ms).is_some()
     }

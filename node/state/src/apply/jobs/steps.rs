@@ -1,12 +1,14 @@
 //! Stores the steps, waits, signals and progress of jobs.
 //!
-//! A step is an atomic batch like a finish, but does not end its job. A step needs a valid receipt, so a worker that
-//! has lost the job cannot store a step, and the step's messages are stored only once. A step either extends the job's
+//! A step atomically stores a value and messages for a job that goes on afterwards. It either extends the job's
 //! deadline or puts the job to sleep. Each request is checked completely before anything changes, so a refused step
 //! stores nothing.
 //!
-//! A wait and its signal use the same step on the card: whichever arrives first creates the step. So a job cannot miss
-//! a signal that arrives just before the job goes to sleep.
+//! A step needs a valid receipt for the job's delivery. So a worker that has lost the job cannot store a step, and the
+//! step's messages are stored only once.
+//!
+//! A signal and the wait for that signal share one stored step: whichever arrives first creates it. So a job cannot
+//! miss a signal that arrives just before the job goes to sleep.
 
 use wiber_protocol::{
     job::{
@@ -33,14 +35,15 @@ pub(super) struct StepPlan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
     pub stage: Option<StepStage>,
     pub ends: bool,
-    /// How long ago the wait timed out. Since then, the job has been waiting for a worker.
+    /// How long ago the job's wait for a signal timed out. Since then, the job has been ready to run but has had no
+    /// worker.
     pub overdue_ms: u64,
     pub sleeps_until_ms: Option<u64>,
     /// The messages to store, each with its index among the request's messages.
     pub messages: Vec<(usize, &'a Record)>,
-    /// For a join: the position of the request's first message in the list of children.
+    /// If the request starts child jobs: the position of its first message in the parent's list of children.
     pub first_position: u64,
-    /// Whether the messages replace children that ended without a result (see `retries.rs`).
+    /// Whether the messages start child jobs again that ended without a result (see `retries.rs`).
     pub renews: bool,
 }
 
@@ -179,8 +182,8 @@ impl State {
         )))
     }
 
-    /// Returns whether this running job can block other jobs, because it claims a unique name or has locked a key. The
-    /// blocked jobs must not run at the same time as this job's handler.
+    /// Returns whether this running job holds a unique name or a key's lock. Either can block other jobs, which must
+    /// not run at the same time as this job's handler.
     fn may_block_other_jobs(&self, key: &Key, offset: u64, card: &Card) -> bool {
         let locked = self
             .consumers
@@ -200,8 +203,8 @@ impl State {
         if !plan.renews {
             return self.batch_refusal(messages, author, |_| false);
         }
-        // A child that is stored again after its parent's retry reuses the old child's id. Run the admission check
-        // without the id, because the child would otherwise be refused as a duplicate.
+        // When a parent job is retried, a child that is stored again keeps its old id. So check the child without its
+        // id, or it would be refused as a duplicate.
         let unnamed = messages.map(|child| Record {
             client_id: false,
             ..child.clone()
@@ -243,7 +246,8 @@ impl State {
         let plan = match op.action {
             StepAction::Wait { timeout_ms } => self.plan_wait(old, timeout_ms),
             StepAction::Join(piece) => {
-                // A new join's id is the position of this record in the log, so ids are never reused.
+                // If this starts a new wait for child jobs, its id is this record's position in the log. So ids are
+                // never reused.
                 let id = old
                     .and_then(|step| step.join())
                     .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
@@ -304,8 +308,8 @@ impl State {
         )
     }
 
-    /// Adds or updates a step on the card. If `record` carries a value, stores it as a note and returns the outcome of
-    /// storing it.
+    /// Adds or updates a step in a job's stored state. If `record` carries a value, stores that value in `NOTES_TOPIC`
+    /// and returns the outcome of that write.
     fn store_step(
         &mut self,
         (number, slot): (u64, Slot),
@@ -318,8 +322,8 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            // Cluster time can go backwards, so use at least the latest end time of the earlier steps. `reopen_joins`
-            // compares these times to find out which join came first.
+            // Never date this step before the end of an earlier step, even if cluster time has gone backwards.
+            // `reopen_joins` relies on these times to tell which of the job's waits for children came first.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = StoredStep {
@@ -397,8 +401,8 @@ impl State {
             }
             Some(StepStage::TimedOut) => return Err(StepRefusal::TimedOut),
             _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
-            // Accept the signal even if the wait's deadline has passed. A wait times out only when the handler runs
-            // again.
+            // Accept the signal even if the job's deadline for it has passed. The job's wait counts as timed out only
+            // once the handler runs again.
             Some(_) => StepPlan::ending_with(StepStage::Signalled { print }),
             None if card.steps.len() - card.begun_step_count() >= MAX_EARLY_SIGNALS => {
                 return Err(StepRefusal::TooManySignals);
@@ -412,8 +416,8 @@ impl State {
         self.check_step_limits(&card, old, record)?;
         let stored = self.store_step((number, slot), (&op.name, 0), &plan, record);
         if status == JobStatus::Dead && card.end.is_none() {
-            // The job was already dead but had no card, so `store_step` has just created one. Mark the new card as
-            // dead.
+            // The job was already dead but had no stored state, so `store_step` has just created one. Mark that state
+            // as dead.
             let letter = self.dead_letter_offset(self.jobs.register(number), slot.number(), None);
             self.record_job_end(number, slot, JobState::Dead, |card| card.letter = letter);
         }

@@ -1,5 +1,5 @@
-//! The holders of a group, and the deadlines of their records. A holder is *silent* from a timeout until its next
-//! answer.
+//! Tracks who holds a group's delivered records, and until when. A *holder* is a group member or a one-off pull. It is
+//! *silent* from a timeout until its next answer.
 //!
 //! A record must not time out just because it is waiting in a worker's buffer. So a record never times out before the
 //! records that its holder received earlier. This rule has two benefits: an answer can extend all later deadlines with
@@ -38,9 +38,10 @@ pub struct Holder {
     pub(crate) address: Option<Arc<str>>,
     /// The details that a queue's worker has reported, such as its name and version. Stored from log format 5 on.
     pub worker: Option<Arc<WorkerInfo>>,
-    /// When the holder joined, by the replicated clock.
+    /// When the member joined or the pull began, by the replicated clock.
     pub joined_ms: u64,
-    /// The maximum number of records held at once. From log format 4 on, a drain sets this to 0.
+    /// The maximum number of records that the member can hold at once. From log format 4 on, this becomes 0 when the
+    /// member drains (asks for no further records).
     pub(crate) max_in_flight: u64,
     /// How many more records the holder is allowed to receive.
     pub(crate) remaining: u64,
@@ -50,12 +51,14 @@ pub struct Holder {
     /// Whether the holder is running an isolated job: a job that has crashed workers and must run alone. While this is
     /// set, the holder receives no other job.
     pub(crate) is_alone: bool,
-    /// The time of the holder's first timeout since its last answer. While this is set, the holder counts as *silent*.
+    /// When the first delivery to this member or pull timed out since its last answer. While this is set, it counts as
+    /// *silent*.
     pub(crate) silent_since_ms: Option<u64>,
-    /// The delivery number of the holder's most recent timeout.
+    /// The number of the most recent delivery that timed out at this member.
     pub(crate) last_timed_out: u64,
-    /// The value of `SkippedRanges::last_number` when the holder joined. A skip is a range of records that were deleted before
-    /// their delivery. The holder is told only about skips with a higher number.
+    /// Keeps a member from being told about records that were lost before it joined. Each range of records that was
+    /// deleted before its delivery gets a number. This is the last such number (`SkippedRanges::last_number`) at the
+    /// time of joining.
     pub skips_before: u64,
     /// The records that the holder currently holds, by delivery number.
     pub(crate) held: BTreeMap<u64, HeldJob>,
@@ -65,27 +68,28 @@ pub struct Holder {
 pub(crate) struct HeldJob {
     pub offset: u64,
     /// The deadline set for this record. The effective deadline can be later, because a record never times out before
-    /// the records that its holder received earlier.
+    /// one that the same worker received earlier.
     pub due_ms: u64,
     /// The log entry that made the delivery.
     pub log_index: u64,
 }
 
-/// All holders of a group. Each holder has a number, and numbers are never reused.
+/// All members and one-off pulls of a group. Each has a number, and numbers are never reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// The members that have not answered since one of their records timed out. `ready` lists the members that are not
-    /// silent and have free capacity. `ready_room` is the total free capacity of the members in `ready`.
+    /// `silent` lists the members that have not answered since one of their records timed out. `ready` lists the
+    /// remaining members that can take more records, and `ready_room` is how many they can take in total.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
-    /// `(next deadline, holder number)` for each holder that has records.
+    /// `(next deadline, number)` for each member or pull that holds records.
     deadlines: BTreeSet<(u64, u64)>,
     last_number: u64,
-    /// The number of the holder that received the last record. The member with the next higher number is served next.
+    /// The number of the member or pull that received the last record. The member with the next higher number is served
+    /// next.
     last_served: u64,
 }
 
@@ -149,7 +153,8 @@ impl Holder {
         (self.received - self.held.len() as u64, self.last_timed_out)
     }
 
-    /// Returns whether the holder is not silent and is still allowed to receive jobs.
+    /// Returns whether this member or pull is still allowed to receive jobs, and has answered since its last timeout,
+    /// if any.
     pub fn is_responsive(&self) -> bool {
         !self.is_silent() && self.remaining > 0
     }
@@ -159,7 +164,8 @@ impl Holder {
         self.capacity(u64::MAX) > 0
     }
 
-    /// Returns how many more records the holder can take. `most` is an additional limit on the records held at once.
+    /// Returns how many more records this member or pull can take. `most` is an additional limit on the records held at
+    /// once.
     pub(crate) fn capacity(&self, most: u64) -> u64 {
         let free = self
             .max_in_flight
@@ -186,8 +192,8 @@ impl Holder {
         })
     }
 
-    /// Returns `(is a silent member, free capacity)`. A member is silent from a timeout until its next answer. The
-    /// capacity is 0 for a silent member and for a pull.
+    /// Returns `(whether this is a silent member, how many more records it can take)`. A member is *silent* from a
+    /// timeout until its next answer. The second value is 0 for a silent member and for a one-off pull.
     fn silence_and_capacity(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
@@ -247,8 +253,8 @@ impl Holders {
         numbers.map(|number| (*number, &self.by_number[number]))
     }
 
-    /// Updates `silent`, `ready` and `ready_room` for a changed holder. The two pairs are its old and new
-    /// [`Holder::silence_and_capacity`].
+    /// Updates the fields `silent`, `ready` and `ready_room` after a member or a pull has changed. The two pairs are
+    /// its [`Holder::silence_and_capacity`] before and after the change.
     fn update_readiness(
         &mut self,
         number: u64,
@@ -298,7 +304,7 @@ impl Holders {
         self.by_number.insert(number, holder);
     }
 
-    /// Removes a holder that has no records.
+    /// Removes a member or a pull that holds no records.
     pub(crate) fn remove(&mut self, number: u64) {
         if let Some(holder) = self.by_number.remove(&number) {
             self.update_readiness(number, holder.silence_and_capacity(), (false, 0));
@@ -307,7 +313,8 @@ impl Holders {
         }
     }
 
-    /// Ends a membership. A holder that still has records keeps them, and is treated as a pull from now on.
+    /// Ends a group membership. A member that still holds records keeps them, and is from now on treated like a client
+    /// that fetched them with a one-off pull.
     pub(crate) fn end_membership(&mut self, number: u64) {
         match self.by_number.get_mut(&number) {
             Some(holder) if !holder.held.is_empty() => {
@@ -320,7 +327,7 @@ impl Holders {
         }
     }
 
-    /// Returns the tokens of the holders that have a deadline at or before `until_ms`.
+    /// Returns the identifying tokens of the members and pulls that have a deadline at or before `until_ms`.
     pub(crate) fn tokens_due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
         let due = self.deadlines.range(..=(until_ms, u64::MAX));
         due.map(|(_, number)| self.by_number[number].token)
@@ -341,8 +348,10 @@ impl Holders {
         self.update_readiness(number, before, after);
     }
 
-    /// Updates the holder of `job` before `transition` is applied. If the transition is a worker's answer, extends two
-    /// sets of deadlines to `renewed_ms`: this job's, and those of the jobs that the holder received after it.
+    /// Updates the state of the worker that holds `job`. Call this before `transition` is applied.
+    ///
+    /// If the transition is the worker's answer, this job and the jobs that the worker received after it get their
+    /// deadlines extended to `renewed_ms`.
     pub(crate) fn record_transition(
         &mut self,
         transition: Transition<'_>,
@@ -356,8 +365,8 @@ impl Holders {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = job.delivery;
             }),
-            // The job never reached the worker, so add 1 back to the holder's `remaining`. A drained holder
-            // (`max_in_flight` is 0) is the exception: its `remaining` stays unchanged.
+            // The job never reached the worker, so do not count it against the worker's `remaining` deliveries. The
+            // exception is a worker that wants no further jobs (`max_in_flight` is 0).
             Transition::Unsent => self.edit(job.holder, |holder| {
                 holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
             }),
@@ -375,8 +384,8 @@ impl Holders {
         self.last_served = job.holder;
     }
 
-    /// Stops delivering jobs to a member. If `for_good` is false, each of its jobs that is returned unsent still allows
-    /// one replacement delivery.
+    /// Stops delivering jobs to a member. Unless `for_good` is set, the member still gets a replacement for each job
+    /// that was assigned to it but never sent.
     pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
         self.edit(number, |member| {
             member.remaining = 0;
@@ -401,9 +410,9 @@ impl Holders {
         }
     }
 
-    /// Removes a record from its holder, and returns the record's own deadline. The deadline of the holder's next
-    /// record is raised to at least that value, because a record must not time out before one that its holder received
-    /// earlier.
+    /// Takes a record away from the member or pull that holds it, and returns the record's own deadline. The next
+    /// record that it holds gets at least this deadline, because a record must not time out before one that was
+    /// received earlier.
     pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
         let (mut due_ms, mut has_ended) = (0, false);
         self.edit(number, |holder| {
@@ -422,8 +431,8 @@ impl Holders {
         due_ms
     }
 
-    /// Records that a holder has answered `delivery`. Extends the deadlines of that delivery and all later deliveries
-    /// to at least `due_ms`.
+    /// Notes that the worker `number` has answered `delivery`. Extends the deadlines of that delivery and the worker's
+    /// later deliveries to at least `due_ms`.
     pub(crate) fn record_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
         self.edit(number, |holder| {
             holder.silent_since_ms = None;
@@ -477,7 +486,8 @@ impl Holders {
         }
     }
 
-    /// Returns whether the indexes match the holders, and every pull still holds a record.
+    /// Returns whether the indexes match the stored members and one-off pulls, and no pull is still stored without a
+    /// record.
     pub(crate) fn is_consistent(&self) -> bool {
         let mut rebuilt = Self {
             last_number: self.last_number,

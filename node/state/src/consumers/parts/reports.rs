@@ -1,6 +1,6 @@
-//! Defines the events that a queue's group reports about its jobs. The state uses these events to update each job's
-//! card (`crate::jobs`). The cards are stored outside the group, because there can be millions of them and a consumer
-//! is always saved as a whole.
+//! Defines the events that a queue's consumer group reports about its jobs. These events update each job's stored state
+//! (`crate::jobs`). That state is kept outside the group, because there can be millions of jobs and a group is always
+//! saved as a whole.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::consumers::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CardReport {
-    /// The group was created, or the log has switched to format 5. From now on, the queue's jobs get cards.
+    /// From now on, the queue stores a state for each of its jobs. Reported when the group is created, or when the log
+    /// switches to format 5.
     Opened,
     Closed,
     /// The group's position or filter has changed. This can change the state of any job.
@@ -51,7 +52,8 @@ pub(crate) enum JobEvent {
     /// A request has ended the backoff of a retrying job.
     Retried,
     Dropped,
-    /// A dead job has released its key. If its dead letter is deleted, the job now counts as lost or cancelled.
+    /// A dead job has stopped blocking the other jobs with its key. If its dead letter is deleted, the job now counts
+    /// as lost or cancelled.
     Unparked,
 }
 
@@ -67,7 +69,8 @@ pub(crate) enum DueSince {
 }
 
 impl JobEvent {
-    /// Returns the event that `transition` causes on the job's card, if any. `job` is `None` before the first delivery.
+    /// Returns the event, if any, with which `transition` updates the job's stored state. `job` is `None` before the
+    /// first delivery.
     pub(crate) fn from_transition(
         transition: Transition<'_>,
         job: Option<&PendingJob>,
@@ -100,8 +103,8 @@ impl JobEvent {
             Transition::Doomed(EndReason::Cancelled) => Self::Doomed,
             Transition::Dead { letter, .. } => Self::Dead { letter },
             Transition::Unparked => Self::Unparked,
-            // No event is made here when a job is done, cancelled or lost. The ledger reports those ends, because it
-            // also sees the jobs that end without ever being pending.
+            // A job that is done, cancelled or lost gets no event here. The group's ledger (its account of ended jobs)
+            // reports it instead, because the ledger also sees jobs that end before any delivery.
             _ => return None,
         })
     }

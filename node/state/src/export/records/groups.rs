@@ -1,4 +1,4 @@
-//! Builds the log records that restore the joins and groups of topics.
+//! Builds the log records that restore consumer groups, and the waits of parent jobs for their children.
 //!
 //! A single log entry activates all groups, and must be quick to apply. So the data that grows with the number of jobs
 //! is sent before that entry, in small pieces.
@@ -15,7 +15,8 @@ use crate::{
 };
 
 impl<C: RestoreIo> Writer<'_, C> {
-    /// Adds the records that restore the joins and groups. `queues` maps register numbers to the new queue names.
+    /// Adds the records that restore the groups, and the waits of parent jobs for their children. `queues` maps each
+    /// queue's number in the backup to its new name.
     pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
         let (export, tasks) = (self.export, self.add_joins(queues)?);
         let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, FinalPart::default());
@@ -52,7 +53,8 @@ impl<C: RestoreIo> Writer<'_, C> {
             .try_for_each(|id| self.add(first, &RestorePart::Chore(id)))
     }
 
-    /// Adds the records that restore the joins. Returns the new ids of the joins with unfinished work (`Join::task`).
+    /// Adds the records that restore the waits of parent jobs for their children. Returns the new ids of the waits that
+    /// have unfinished background work (`Join::task`).
     fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
         let (export, mut tasks) = (self.export, Vec::new());
         let (jobs, mut names): (_, Vec<_>) = (
@@ -82,13 +84,13 @@ impl<C: RestoreIo> Writer<'_, C> {
                 continue;
             };
             let children: Vec<_> = jobs.joins.children(old, 0).map(translate).collect();
-            // The children in queues that are not restored were just marked as lost. If no other child is still open,
-            // the join is now complete.
+            // Child jobs in queues that are not restored were just marked as lost. If all children have now ended, the
+            // parent's wait for them is over.
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.schedule_final_task();
             }
-            // Clear the join's outcome, because the receiving cluster may still use log format 5, which cannot store
-            // it.
+            // Clear the stored outcome of this wait for child jobs. The cluster that restores the backup might still
+            // use log format 5, which cannot store the outcome.
             join.outcome = JoinOutcome::default();
             tasks.extend(join.task.and(Some(id)));
             let queue = &queues[&join.parent.0];

@@ -40,8 +40,8 @@ impl RandomLog {
         record.into_iter().collect()
     }
 
-    /// Returns a random job key. Depending on `lanes`, a log has either few keys, or more lanes than a consumer can
-    /// have.
+    /// Returns a random job key. Its middle part is one of `lanes` values. So some random logs have few keys, and
+    /// others exceed a consumer's limit on lanes.
     fn job_key(&mut self) -> String {
         format!("s.{}.{}", self.random_below(self.lanes), self.random_below(2))
     }
@@ -119,7 +119,8 @@ impl RandomLog {
         Some(work_record(key, action))
     }
 
-    /// Answers the last delivery of a pending job, or an earlier delivery.
+    /// Builds a worker's answer for a random pending job. The answer usually refers to the job's latest delivery, and
+    /// sometimes to an earlier one.
     pub(super) fn answer_of_any_holder(&mut self, key: &Key) -> Option<Record> {
         let consumer = self.state.consumers.get(key)?;
         let (id, open) = (consumer.receipt_id(), consumer.open_records());

@@ -1,4 +1,5 @@
-//! Tests advance requests. Each node in turn is the one that the worker connects to.
+//! Tests advance requests, which ask for a NATS consumer's next messages before those exist. The worker connects to
+//! each node in turn.
 
 use super::*;
 

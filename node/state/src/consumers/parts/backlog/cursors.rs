@@ -1,5 +1,4 @@
-//! Keeps a lane's cursors, one for each priority. A cursor marks where the lane's undelivered jobs of that priority
-//! begin.
+//! Tracks where the undelivered jobs begin in a lane (a subdivision of a queue). Each priority has its own cursor.
 
 use bytes::BytesMut;
 use wiber_protocol::{

@@ -1,5 +1,5 @@
-//! The state of one lane: the start of its backlog, its number of running jobs, and its limits. Lanes deliver in
-//! *turns*. A turn is a time on a virtual clock (see `rotation.rs`).
+//! The state of one lane (a subdivision of a queue): where its undelivered jobs begin, how many of its jobs run, and
+//! its limits. The lanes of a queue take turns to deliver, in an order that `rotation.rs` describes.
 
 use std::{
     cmp::Reverse,
@@ -12,16 +12,16 @@ use wiber_protocol::settings::LanePolicy;
 use super::{ahead::ReadAhead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
-/// The length of one round on the virtual clock that orders the lanes' turns. A lane gets `weight` turns per round, so
-/// this number is chosen to be divisible by every weight from 1 to 16.
+/// The length of one round, in virtual time. The lanes of a queue take turns to deliver jobs, and each lane gets
+/// `weight` turns per round. So this number is divisible by every weight from 1 to 16.
 pub(super) const ROUND_LENGTH: u64 = 720_720;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lane {
     pub name: Arc<str>,
     pub backlog: Cursors,
-    /// Whether the search for jobs has stopped because the maximum number of lanes is reached. Set only on the overflow
-    /// lane (`REST_LANE`).
+    /// Whether jobs might remain that the search has not assigned to lanes, because the maximum number of lanes is
+    /// reached. Set only on the overflow lane (`REST_LANE`).
     pub has_rest: bool,
     /// For each key that has been unlocked, the offset of its next job. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
@@ -34,9 +34,10 @@ pub(super) struct Lane {
     /// delivers next. See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// When the lane began to wait without a running job. `last_turn` is when the lane last delivered, and
-    /// `earlier_turns` lists up to `weight - 1` deliveries before that. All three fields hold values of the counter
-    /// `LaneRotation::count`, not clock times.
+    /// The lane's recent history. The values come from the counter `LaneRotation::count`, not from a clock.
+    ///
+    /// `starves_since` is when the lane began to wait without a running job. `last_turn` is when it last delivered a
+    /// job. `earlier_turns` lists up to `weight - 1` deliveries before that.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -45,8 +46,9 @@ pub(super) struct Lane {
     pub settings: Arc<LanePolicy>,
     /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
-    /// The number of the lane's pending jobs. The following fields count subsets of these jobs: for example, `running`
-    /// counts those that could be running on a worker, and `held` counts the running jobs that have a holder.
+    /// The number of the lane's pending jobs. The following fields count subsets of these jobs. For example, `running`
+    /// counts those that could be running on a worker, and `held` counts the running jobs that a member or a pull still
+    /// holds.
     pub pending: u32,
     pub waiting: u32,
     pub running: u32,
@@ -106,8 +108,8 @@ impl Lane {
         !self.settings.paused && self.free_running_slots() > 0 && self.blocked_until_ms() == 0
     }
 
-    /// Returns the oldest of the lane's last `weight` turns (one turn for each delivery), or 0 if the lane has had
-    /// fewer turns.
+    /// Returns when the oldest of the lane's last `weight` deliveries happened, on the same counter as `last_turn`.
+    /// Returns 0 if the lane has had fewer deliveries.
     pub(super) fn first_turn_of_round(&self) -> u64 {
         match usize::try_from(self.settings.weight - 1).unwrap_or(usize::MAX) {
             0 => self.last_turn,
@@ -120,11 +122,11 @@ impl Lane {
     }
 }
 
-/// A lane's current entries in the indexes of `LaneRotation`.
+/// The values under which `LaneRotation` currently indexes a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RotationKeys {
-    /// The lane's next turn. This field and the following fields up to `starves_since` are set only while the lane is
-    /// able to start a job.
+    /// The lane's place in the order in which lanes deliver. The fields from here to `starves_since` are set only while
+    /// the lane can start a job.
     pub turn: Option<(u64, u64)>,
     pub weight: u32,
     pub running: u32,

@@ -1,8 +1,10 @@
-//! Lets the urgent jobs of a queue go first, without storing anything per job in the backlog.
+//! Lets the urgent jobs of a queue go first, without storing anything per waiting job.
 //!
-//! Within a lane, the jobs of one priority are delivered in offset order. So each lane and each key lock needs only one
-//! offset per priority. When the first job with a priority arrives in a queue without lanes, a single permanent lane is
-//! created. Before that job arrives, every record has priority 0. Consumers that are not queues always use priority 0.
+//! Within a lane (a subdivision of the queue), the jobs of one priority are delivered in offset order. So one offset
+//! per priority is enough to find the next job of a lane or of a locked key.
+//!
+//! A queue without lanes gets a single permanent lane when its first job with a priority arrives. Until then, every
+//! record has priority 0. Consumers that are not queues always use priority 0.
 
 use std::{iter::from_fn, ops::Range};
 
