@@ -100,7 +100,8 @@ pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<>
     }
 }
 
-/// The document that plays recordings from a plain file server. With the prefix `.`, all its links are relative.
+/// The HTML page that plays recordings when it is hosted on a plain file server. If the path prefix is `.`, all its
+/// links are relative.
 pub fn player_document(files: &PageFiles) -> impl IntoView + use<> {
     view! {
         <!DOCTYPE html>

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// Keeps the results of the checks loaded.
+/// Loads the results of the invariant checks, and keeps refreshing them.
 pub fn load_report() -> Loaded<InvariantsReport> {
     load(Refresh::Seconds(2), || "/api/invariants".to_owned())
 }

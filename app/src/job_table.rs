@@ -106,7 +106,7 @@ impl JobRow {
     }
 }
 
-/// Returns the title of a job. For users with the role `look`, the job has no id to show.
+/// Returns the title of a job. The title has no id for users with the role `look`, who do not receive job ids.
 pub(crate) fn title(job: &JobRecord) -> String {
     match &job.name {
         Some(name) => name.clone(),

@@ -37,7 +37,8 @@ use crate::{
 #[component]
 pub fn TopicPage() -> impl IntoView {
     let path = use_location().pathname;
-    // Keep the old name when leaving the page, because the URL changes before the next page replaces this one.
+    // Keep the old name while the user leaves the page. The URL changes first, so for a moment this page is still shown
+    // but the URL has no name.
     let name = Memo::new(move |old: Option<&String>| {
         name_in(&path.get()).or_else(|| old.cloned()).unwrap_or_default()
     });

@@ -41,8 +41,8 @@ impl AddressTracker {
     /// when the gateway started.
     pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
         let (configured, mut content) = (listed.len(), Vec::new());
-        // `stored` maps (cluster, node name) to the voter's last seen address in the membership. `announced` maps a
-        // node name to its new address, once that address has changed.
+        // `stored` holds the address that the membership last listed for each voter, by (cluster, node name).
+        // `announced` holds the new address of each node whose listed address has changed, by node name.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
             sleep(CHECK_INTERVAL).await;

@@ -37,9 +37,10 @@ pub fn by_time(mut events: Vec<&TraceEvent>) -> Vec<&TraceEvent> {
     events
 }
 
-/// Sorts the live events by cluster time. `arrived` is in order of arrival. Nodes send their events in batches, so
-/// under load the newest events all come from a single node. The result omits these events until the other nodes have
-/// caught up.
+/// Sorts the live events by cluster time. `arrived` is in order of arrival.
+///
+/// Holds back the newest events until all nodes have reported up to their time. Nodes send their events in batches, so
+/// under load the newest events would otherwise all come from a single node.
 pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let mut lasts: Vec<&TraceEvent> = Vec::new();
     for event in arrived.iter().rev() {
@@ -57,9 +58,8 @@ pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
         .filter(|event| !is_heartbeat_or_probe(event) && !is_read_index_event(event));
-    // If too many events are ahead of the slowest node, cut off at the slowest node's last event. Otherwise drop only
-    // the events with a timestamp far later than the newest arrival. These timestamps come from a wrong clock that was
-    // not corrected yet.
+    // If too many events are newer than the slowest node's last event, hold them all back. Otherwise drop only the
+    // events that lie far in the future. Their timestamps come from a wrong clock that has not been corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
@@ -87,9 +87,9 @@ pub fn fitting_range(
     scale: Scale,
     width: i64,
 ) -> Range<usize> {
-    // If `middle_us` is at or after the middle of the newest range, return the newest range. This keeps the picture
-    // unchanged when the user pauses. Searching outwards from `middle_us` could find a different range, because adding
-    // an event does not always increase the width.
+    // Prefer the range with the newest events, unless `middle_us` lies before its middle. This keeps the picture
+    // unchanged when the user pauses. A fresh search around `middle_us` could pick a different range, because adding an
+    // event does not always increase the width.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(

@@ -45,7 +45,7 @@ class Result:
 
 
 class Player:
-    """One play of a script. `slowness` multiplies all durations."""
+    """Runs a script once. `slowness` multiplies all durations."""
 
     def __init__(self, script: Script, ports: Ports, slowness: int) -> None:
         self.script, self.ports, self.tick_s = script, ports, TICK_S * slowness
@@ -164,7 +164,9 @@ class Player:
             pause_s *= 4
 
     def is_new(self, found: Difference) -> bool:
-        """Whether to report a difference. A field of the state is reported only when it first differs."""
+        """Returns whether to report this difference. A field of the state is reported only the first time that it
+        differs.
+        """
         paths = self.result.listed | {difference.path for _, difference in self.result.differences}
         known = (path.removeprefix("consumers.") for path in paths)
         is_first = found.path == OUTCOME or found.path.removeprefix("consumers.") not in known

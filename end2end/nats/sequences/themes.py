@@ -1,4 +1,6 @@
-"""Sequences for the protocol, streams and consumers. Each theme mixes calls that affect each other."""
+"""Generates sequences of calls that test the protocol, streams and consumers. Each theme mixes calls that affect
+each other.
+"""
 
 import json
 
@@ -133,7 +135,8 @@ def timeouts(m: Moves) -> None:
     answers = ["+ACK", "+WPI", "-NAK", f"-NAK {ticks(1, 'text')}", f'-NAK {{"delay":"{ticks(1)}"}}']
     for _ in range(2):
         m.pull()
-        # Answer only the newest delivery, because nats-server reorders timeouts that are a few milliseconds apart.
+        # Acknowledge only the newest delivery. Answering several would start timeouts that are a few milliseconds
+        # apart, and nats-server reorders those.
         m.script.ack(-1, m.random.choice(answers))
         m.script.calls.append(WAIT)
     m.pull()

@@ -41,8 +41,8 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) recovered: RecoveredLog,
-    /// Rate-limits the warning about a client that reads `results.<queue>`: the node does not log it again before this
-    /// time. In milliseconds of the replicated clock.
+    /// The earliest time at which the node warns again about a client that reads `results.<queue>`, in milliseconds of
+    /// the replicated clock.
     pub(crate) next_results_warning_ms: std::sync::atomic::AtomicU64,
     pub(crate) log_format: Arc<LogFormat>,
     pub(crate) disk_space: Arc<DiskSpace>,

@@ -55,12 +55,13 @@ pub struct Timings {
     /// last request that the member answered. So even a healthy member can seem silent for one heartbeat interval plus
     /// one round trip. `member_silence` must be longer than that sum.
     pub member_silence: Duration,
-    /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
-    /// itself normally ends sooner.
+    /// If a change of voters is still unfinished after this time, the leader completes it. A change that the current
+    /// leader started normally finishes sooner by itself.
     pub membership_change: Duration,
     /// The founder of a cluster waits at most this long for the other members before it starts the first election.
     pub founder_wait: Duration,
-    /// If the founder has not asked for their votes within this time, the other members start an election themselves.
+    /// How long the members of a new cluster wait for its founding node to ask for their votes. After that, they start
+    /// an election themselves.
     pub founder_head_start: Duration,
 }
 

@@ -30,8 +30,9 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// [`crate::ClientOptions::connect_timeout`] passes.
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a>;
 
-    /// Like [`Self::connect`], for a subscription, a member or a pull. An implementation can multiplex these readers
-    /// over one TCP connection, with a channel for each reader. The implementation must then detect a silent node
+    /// Like [`Self::connect`], but for a reader: a subscription, a group member or a pull.
+    ///
+    /// An implementation can give each reader a channel on one shared TCP connection. It must then detect a silent node
     /// itself and fail the channels, because the client seldom sends a `PING` on a shared connection.
     fn connect_reader<'a>(&'a self, node: &'a NodeSpec) -> ConnectingReader<'a> {
         Box::pin(async move {

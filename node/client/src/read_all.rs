@@ -13,9 +13,10 @@ use crate::{Client, DetailedPage, Read, ReadError, ReadFrom, origin::Origin};
 pub struct ReadAll {
     client: Client,
     read: Read,
-    /// The last offset to read. Normally this is the topic's newest offset when the read began. For a table, it is
-    /// raised to the topic's newest offset after each page. It becomes 0 after a page without records, and is `None`
-    /// before the first page.
+    /// The last offset to read: normally the topic's newest offset when the read began. `None` before the first page.
+    ///
+    /// A read of the topic's table (the newest record of each key) raises it to the newest offset after each page. An
+    /// empty page sets it to 0, which ends the read.
     end: Option<u64>,
     /// The topic's oldest and newest offset when the read began.
     kept: Option<RangeInclusive<u64>>,
@@ -146,8 +147,8 @@ impl ReadAll {
             return Ok(None);
         }
         if is_table {
-            // Extend the end of the read, because a key that was replaced meanwhile now has an offset beyond the old
-            // end.
+            // Extend the read to the topic's current end. If a key got a new value during the read, that value lies
+            // beyond the old end and would be missed.
             self.end = Some(end.max(page.high_watermark));
         }
         Ok(Some(page))

@@ -82,7 +82,7 @@ pub(crate) struct Reasons {
 
 #[derive(Clone, Debug)]
 struct NodeErrors {
-    /// The error of the last attempt that might have executed the command at this node.
+    /// The error of the latest attempt whose outcome is unknown: this node might have executed the command.
     open: Option<Reason>,
     last: Reason,
 }
@@ -135,9 +135,11 @@ impl Reasons {
             .any(|noted| noted.rank() < ListingOrder::Unreached)
     }
 
-    /// Returns the text of a denial if all `count` nodes were tried, at least one denied the connection, and the rest
-    /// were unreachable or denied it too. A single node's denial is not enough, because that node might have an expired
-    /// certificate or an outdated list of users.
+    /// Returns the text of a denial if the cluster as a whole denies access: all `count` nodes were tried, and every
+    /// reachable one denied the connection. Returns `None` if none was reachable.
+    ///
+    /// One node's denial is not enough while others might accept, because that node could have an expired certificate
+    /// or an outdated list of users.
     pub(crate) fn denial(&self, count: usize) -> Option<String> {
         let mut found = None;
         for noted in self.nodes.values() {
@@ -175,8 +177,8 @@ impl Reasons {
         self.nodes.retain(|_, noted| noted.open.is_some());
     }
 
-    /// Joins all errors into one text. If at least one node was reached, the text omits the details of connection
-    /// errors. It keeps these details for any node that might have executed the command.
+    /// Joins all errors into one text. If at least one node was reached, the unreachable nodes are listed without the
+    /// details of their connection errors. A node that might have executed the command always keeps its details.
     pub(crate) fn to_error_text(&self, name: impl Fn(usize) -> String) -> String {
         if self.nodes.is_empty() {
             return "the deadline had already passed".to_owned();

@@ -1,9 +1,10 @@
 //! Follows the new records of thousands of topics over a few connections, for a program that reads on behalf of many
 //! clients.
 //!
-//! A *tail* is a subscription without a task or a connection of its own. A tail cannot apply backpressure to its node,
-//! so it starts at the topic's end, and the program reads older records by pages. Only the commands of ordinary
-//! subscribers are used, so older nodes serve tails, too.
+//! A *tail* is a subscription without a task or a connection of its own. It cannot make its node send more slowly, so
+//! it always starts at the topic's end. The program fetches older records separately, page by page.
+//!
+//! Tails use only the ordinary subscription commands, so they also work with older nodes.
 
 mod ends;
 mod positions;
@@ -23,8 +24,8 @@ use crate::{
     Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
 };
 
-/// Maximum number of tails on one shared connection (a trunk), because a node allows 1,024 subscriptions on a
-/// connection. Beyond this number, another connection is opened.
+/// Maximum number of subscriptions on one shared connection. It stays below the 1,024 that a node allows. Beyond this
+/// number, another connection is opened.
 const TAILS_PER_TRUNK: usize = 1_000;
 
 /// A topic's first and next offset at one moment. The offsets are valid only in `cluster`, and only until the topic is
@@ -52,19 +53,19 @@ pub enum EndError {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum TailEvent {
-    /// The tail is connected to `node`, which delivers records from `next_offset` on. If the tail has missed earlier
-    /// records, those records have been deleted.
+    /// The subscription is connected to `node`, which delivers records from `next_offset` on. Any earlier records that
+    /// were not delivered have been deleted.
     Connected {
         node: Arc<str>,
         next_offset: u64,
-        /// A log index. Up to this index, the topic is known not to have been recreated.
+        /// The topic is known not to have been recreated up to this log index.
         log_index: u64,
     },
     Record(Box<RecordDetails>),
-    /// The connection was lost for this reason. The tail reconnects by itself.
+    /// The connection was lost for this reason. The subscription reconnects by itself.
     Disconnected(Arc<str>),
-    /// The tail has ended, and no event follows. Contains the restart that ended the tail, or `None` if the node
-    /// refused the tail. To learn why the node refused, open an ordinary subscription.
+    /// The subscription has ended, and no event follows. `Some` means that the topic's offsets have restarted. `None`
+    /// means that the node refused the subscription; to learn why, open an ordinary subscription.
     Ended(Option<Restart>),
 }
 
@@ -78,7 +79,7 @@ pub struct Tails {
 
 #[derive(Default)]
 struct Trunks {
-    /// The open shared connections (trunks). The references are weak, because the tails keep their trunks alive.
+    /// The open shared connections. The references are weak, so that a connection closes when no subscription uses it.
     open: Vec<Weak<Trunk>>,
     last_node: usize,
     last_id: u64,
@@ -121,8 +122,8 @@ impl Tails {
         answered.await.map_err(|_| dropped())?
     }
 
-    /// Reads a page. Also returns the answering node's cluster id and its `ORIGIN` answer for the topic, unless the
-    /// node is too old to report them.
+    /// Reads a page. Also returns the id of the answering node's cluster, and the topic's `ORIGIN`, which changes when
+    /// the topic is recreated. An old node reports neither.
     pub async fn page(
         &self,
         read: &Read,
@@ -132,11 +133,11 @@ impl Tails {
         Ok((page, source.cluster.zip(origin)))
     }
 
-    /// Follows `topic` from `end` on, and passes its events to `tell`. `tell` must not block, because that would delay
-    /// other tails.
+    /// Subscribes to `topic`, starting at `end`, and passes the events to `tell`. `tell` must not block, because that
+    /// would delay other subscriptions.
     ///
-    /// New tails are spread over the nodes round-robin. If the chosen connection already has a tail for `topic`, the
-    /// older tail ends.
+    /// New subscriptions are spread over the nodes round-robin. If the chosen connection already has one for `topic`,
+    /// the older subscription ends.
     pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
         let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, id) = (self.client.next_node_after(trunks.last_node), trunks.last_id + 1);

@@ -1,4 +1,5 @@
-//! The documents about single jobs of a queue, from log format 5 on (`docs/work-reference.md`).
+//! The types that describe the individual jobs of a queue. They are used from log format 5 on
+//! (`docs/work-reference.md`).
 //!
 //! An id can be reused, and then refers to the newest job with that id. A *serial* is a number that identifies one job
 //! of a queue permanently.
@@ -19,15 +20,15 @@ use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the details of each job.
 pub const JOBS_FORMAT: u32 = 5;
-/// The log format that child jobs and unique names need for their full guarantees. From this format on, the guarantees
-/// also hold in combination with all other features.
+/// The first log format in which the guarantees for child jobs and unique names hold in combination with every other
+/// feature.
 pub const FLOWS_FORMAT: u32 = 6;
 
 /// The header with a job's name.
 pub const HEADER_JOB_NAME: &str = "job-name";
 /// The header that passes a job's own attempt limit to the worker.
 pub const HEADER_MAX_DELIVERIES: &str = "job-max-deliveries";
-/// The header of a job that asks for its result. Its value says how long to keep the result, in milliseconds.
+/// The header with which a producer asks for a job's result to be kept. Its value says for how long, in milliseconds.
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
 pub const DEFAULT_KEEP_RESULT_MS: u64 = 3_600_000;
 
@@ -48,7 +49,7 @@ pub const MAX_WORKER_SCHEDULES: usize = 64;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum OnDuplicate {
-    /// Nothing is stored, and the answer names the other job.
+    /// The new job is not stored. The answer identifies the existing job.
     #[default]
     Keep,
     /// The new job replaces the other job, which is cancelled. If the other job has already started, it continues, and
@@ -63,7 +64,7 @@ pub struct JobOptions {
     pub name: Option<String>,
     /// From -2 to 2. Within a lane, higher priorities start first.
     pub priority: i8,
-    /// Replaces the queue's limit of attempts.
+    /// The maximum number of attempts for this job. It overrides the queue's limit.
     pub max_deliveries: Option<u64>,
     pub unique: Option<String>,
     pub on_duplicate: OnDuplicate,
@@ -73,8 +74,8 @@ pub struct JobOptions {
     /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
     /// kept.
     pub keep_result_ms: Option<u64>,
-    /// If true, a duplicate id of this job fails the whole batch, and the node answers as it would for a plain message.
-    /// Cannot be combined with `unique`.
+    /// If true, a duplicate id is handled as for a plain message: it fails the whole batch, and the node gives the same
+    /// answer. Cannot be combined with `unique`.
     pub is_sole: bool,
     /// If true, the job can replace only delayed jobs of the same user, even if the user has the right `manage`. This
     /// option needs nodes of version 0.4.0.
@@ -105,7 +106,7 @@ pub const CRASH_OFFERS: u64 = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobRef {
     pub id: String,
-    /// The job's serial. If it is `None`, the reference selects the newest job with the id.
+    /// The job's serial number, which tells apart jobs with the same id. `None` selects the newest job with the id.
     pub serial: Option<u64>,
 }
 
@@ -212,9 +213,10 @@ crate::wire! { crate::codec::Compact: enum AttemptOutcome [Done, Failed, Rejecte
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Attempt {
-    /// The number that the worker saw, from 1. It repeats after a deferral, and begins again when a dead job is retried.
+    /// The attempt's number as the worker saw it, starting at 1. After a deferral, the next attempt has the same
+    /// number. When a dead job is retried, the numbering starts again.
     pub attempt: u64,
-    /// The worker's name, or else its address, or `pull`.
+    /// The worker's name. For a worker without a name, its address or the word `pull`.
     pub worker: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_version: Option<String>,
@@ -298,7 +300,7 @@ pub struct JobRecord {
     pub ended_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<JobProgress>,
-    /// The wait or join in which the job sleeps.
+    /// The step in which the job is sleeping: a wait, or a join (a wait for child jobs).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleeps_in: Option<JobStep>,
     /// The job's steps without their values. In a list of jobs, this field and all fields after it are left out.
@@ -353,7 +355,7 @@ pub struct JobPage {
     /// The cursor with which to continue the search. It is `null` only if the search has reached the oldest job, so a
     /// page can be empty and have a `next`.
     pub next: Option<String>,
-    /// Present if the filter has `visits`.
+    /// How far the search has got. Present only if the filter sets `visits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub scan: Option<JobScan>,
@@ -379,7 +381,7 @@ pub struct Steered {
     /// For a request that names one job: its state afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<JobStatus>,
-    /// For a request with a filter that is not complete yet: the value with which the next request continues.
+    /// Set if a request with a filter has not yet covered all jobs. Pass it in the next request to continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }

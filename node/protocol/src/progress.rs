@@ -1,4 +1,4 @@
-//! The progress of a group with its jobs, and the problems that need an operator (`docs/monitoring.md`).
+//! How well a group is getting through its jobs, and the problems that need an operator (`docs/monitoring.md`).
 
 use serde::{Deserialize, Serialize};
 
@@ -26,11 +26,11 @@ pub enum Harm {
     Parked,
     /// A large share of the attempts fails.
     Unreliable,
-    /// Single jobs fail again and again.
+    /// A few individual jobs fail again and again.
     Poison,
     /// Jobs wait, and none gets done.
     Stalled,
-    /// Jobs have long waiting times, and this will last for a while.
+    /// The queue has a backlog: jobs wait long, and will continue to do so for a while.
     Behind,
     Dead,
 }
@@ -67,14 +67,16 @@ impl Harm {
 pub struct Progress {
     /// The problems that need an operator's attention, the worst first.
     pub harms: Vec<Harm>,
-    /// The further problems, whose warnings an operator has dismissed.
+    /// The problems whose warnings an operator has dismissed. They are not in `harms`.
     pub dismissed: Vec<Harm>,
-    /// The job counts. `lost` is reset after 24 hours without a loss, and by a dismissal. `done` and `cancelled` are 0.
+    /// The job counts. `lost` returns to 0 after 24 hours without a loss, or when a user dismisses the warning. `done`
+    /// and `cancelled` are always 0 here.
     pub counts: JobCounts,
     pub parked_keys: u64,
-    /// How many of the jobs that count as retrying are really asleep. `behind_sleepers` counts the waiting jobs whose
-    /// key is held by a sleeping job, and is an estimate if there are many such keys. Neither kind of job counts as a
-    /// problem.
+    /// The number of sleeping jobs. They are also counted as retrying.
+    ///
+    /// `behind_sleepers` counts the jobs that wait because a sleeping job holds their key. With many such keys, it is
+    /// an estimate. Neither kind of job counts as a problem.
     pub sleeping: u64,
     pub behind_sleepers: u64,
     /// Whether jobs with stored steps could start, but the group's workers do not support steps.
@@ -99,13 +101,13 @@ pub struct Progress {
     /// The offset of the job that has been running longest. `longest_ms` says for how many milliseconds.
     pub longest_job: Option<u64>,
     pub longest_ms: u64,
-    /// Among the oldest jobs, the offset of the job with the most failed attempts. `most_failures` is the number of
-    /// these attempts.
+    /// The offset of the job that has failed most often. Only the oldest jobs are examined. `most_failures` is that
+    /// job's number of failed attempts.
     pub most_failed_job: Option<u64>,
     pub most_failures: u64,
     /// In how many milliseconds the next retrying job is due.
     pub next_attempt_in_ms: Option<u64>,
-    /// What keeps most of the waiting jobs from starting, if that is a limit or a deferral.
+    /// The reason why most of the waiting jobs cannot start. Set only if that reason is a limit or a deferral.
     pub held_by: Option<LaneWait>,
     /// How long the waiting jobs will take at the recent pace.
     pub left_ms: Option<u64>,

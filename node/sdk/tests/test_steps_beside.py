@@ -1,4 +1,4 @@
-"""Tests waits and joins that run concurrently with other calls in the same handler."""
+"""Tests a handler that makes other calls concurrently with a wait or a join (a wait for child jobs)."""
 
 import asyncio
 import time

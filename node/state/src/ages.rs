@@ -21,7 +21,7 @@ pub struct RetentionStep {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionSteps {
-    /// The newest step that retention has deleted.
+    /// The newest retention step (a batch of records that expire together) that has been deleted.
     pub expired: Option<RetentionStep>,
     /// The retention steps whose records are not deleted yet, oldest first.
     pub kept: VecDeque<RetentionStep>,

@@ -2,8 +2,9 @@
 
 use wiber_protocol::upkeep::ClusterLimits;
 
-/// Maximum number of records or spans (`topic.rs`) that expire in one pass. A pass runs before and after each batch,
-/// and must take only milliseconds. The leader appends further entries until nothing is overdue.
+/// Maximum number of records, or spans of records (see `topic.rs`), that one expiry pass deletes. A pass runs before
+/// and after each batch, and must take only milliseconds. If more are overdue, the leader appends extra log entries to
+/// trigger more passes.
 const EXPIRIES_PER_ENTRY: usize = 2_048;
 /// The value of `EXPIRIES_PER_ENTRY` before log format 3.
 const LEGACY_EXPIRIES_PER_ENTRY: usize = 8_192;

@@ -1,8 +1,7 @@
-//! Prevents right-to-left text from users from reordering the surrounding words (Unicode's bidirectional algorithm, UAX
-//! 9).
+//! Keeps a user's right-to-left text from reordering the words around it (Unicode's bidirectional algorithm, UAX 9).
 //!
-//! The HTML element `<bdi>` is not enough. A stray U+2069 ends its isolation, and titles and labels cannot contain
-//! elements.
+//! The HTML element `<bdi>` is not enough: a stray U+2069 in the text ends the isolation, and titles and labels cannot
+//! contain elements.
 
 const ISOLATE: char = '\u{2068}';
 const END_OF_ISOLATE: char = '\u{2069}';
@@ -29,8 +28,8 @@ fn isolated_line(line: &str) -> String {
                 letter
             }
             '\r' if open > 0 => ' ',
-            // Replace two kinds of characters. The characters up to U+2029 end a paragraph, which would also end the
-            // surrounding isolate. The remaining characters force a direction, or begin or end an isolate.
+            // Replace the characters that could break the isolation. Those up to U+2029 end a paragraph, and with it
+            // the surrounding isolate. The others force a direction, or begin or end an isolate.
             '\u{1c}'..='\u{1e}' | '\u{85}' | '\u{2029}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '�',
             _ => letter,
         });

@@ -21,9 +21,10 @@ use crate::sort::sort_by_key;
 /// Maximum number of trace events that are kept for the timeline, for all nodes together. Beyond that, old events are
 /// dropped.
 pub const MAX_TRACE_EVENTS: usize = 2_000;
-/// Maximum number of repeated requests among the [`MAX_TRACE_EVENTS`], so that they leave room for other events.
-/// Repeated requests are heartbeats, discovery probes, and join requests (a removed node sends two a second). The same
-/// limit applies separately to read index requests, because every open page causes them.
+/// Maximum number of routine events among the [`MAX_TRACE_EVENTS`], so that they leave room for other events. Routine
+/// events are heartbeats, discovery probes, and join requests (a removed node sends two a second).
+///
+/// Read index requests have a separate limit of the same size, because every open page causes them.
 pub const MAX_REPEATED_TRACE_EVENTS: usize = 240;
 /// Maximum number of events in the list *What happened*. Beyond that, the oldest event is dropped.
 pub const MAX_CLUSTER_EVENTS: usize = 100;
@@ -73,7 +74,7 @@ pub struct NodeView {
     pub status_at_ms: Option<i64>,
     /// Whether the node's reports arrive. If it is disconnected or silent, `status` may be outdated.
     pub live: bool,
-    /// Whether `status` claims the leadership of a term that other members have left.
+    /// Whether `status` says that the node is the leader, although other members have moved on to a later term.
     #[serde(default)]
     pub deposed: bool,
     /// The number of RPCs that the node did not record in its trace.
@@ -178,9 +179,9 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
         statuses.extend(&node.status);
         answers.push(node.census_entry());
     }
-    // Use only the live statuses that the census trusts. If the nodes report several clusters and it is unclear which
-    // is right, the census trusts no status. The members then come from the last statuses of the nodes that are not
-    // live.
+    // Of the live nodes, use only those that belong to the right cluster. If they report several clusters and it is
+    // unclear which is right, use none of them. The members then come from the last known statuses of the nodes that
+    // are not live.
     let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }
@@ -221,8 +222,8 @@ pub struct ClusterView {
     /// The entries of the list *What happened*, in the order of their arrival, at most [`MAX_CLUSTER_EVENTS`].
     #[serde(rename = "happenings")]
     pub cluster_events: VecDeque<ClusterEvent>,
-    /// The trace events, in the order in which they arrived at the gateway. There are at most [`MAX_TRACE_EVENTS`], and
-    /// among them at most [`MAX_REPEATED_TRACE_EVENTS`] repeated requests.
+    /// The trace events, in the order in which they arrived at the gateway. There are at most [`MAX_TRACE_EVENTS`]. At
+    /// most [`MAX_REPEATED_TRACE_EVENTS`] of them are routine traffic such as heartbeats.
     pub trace: VecDeque<TraceEvent>,
 }
 
@@ -234,7 +235,7 @@ pub enum LiveFrame {
     /// The whole view. This is the first frame on a connection. The gateway sends it again if the browser has fallen
     /// too far behind to receive the changes.
     Snapshot { view: ClusterView },
-    /// The changes since the previous frame. A node with any change is sent completely.
+    /// The changes since the previous frame. If anything about a node has changed, all of that node's data is sent.
     Change { seq: u64, at_ms: i64, change: Change },
 }
 
@@ -288,8 +289,8 @@ impl ClusterView {
         Ok(())
     }
 
-    /// Drops old trace events until at most `events` remain. At most `beats` of them are repeated requests. The nodes
-    /// with the most events lose the most.
+    /// Drops old trace events until at most `events` remain, and at most `beats` of those are routine traffic such as
+    /// heartbeats. Drops first from the nodes that have the most events.
     pub fn keep_newest_trace(&mut self, events: usize, beats: usize) {
         keep_newest(&mut self.trace, events, beats);
     }
@@ -372,7 +373,8 @@ pub fn is_read_index_event(event: &TraceEvent) -> bool {
         .is_some_and(|rpc| rpc.kind == RpcKind::ReadIndex)
 }
 
-/// Returns true for the events that the limit [`MAX_REPEATED_TRACE_EVENTS`] counts.
+/// Returns whether `event` is routine traffic: a heartbeat, a probe or a join request. At most
+/// [`MAX_REPEATED_TRACE_EVENTS`] of these events are kept.
 fn is_repeated(event: &TraceEvent) -> bool {
     is_heartbeat_or_probe(event) || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Join)
 }

@@ -21,7 +21,7 @@ use wiber_protocol::status::Role;
 
 use super::Faults;
 
-/// The timeout of a scenario's publish is the scenario's length plus this time.
+/// While a scenario plays, each test publish times out after the scenario's length plus this time.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SharedPlayback = Arc<Mutex<Playback>>;
@@ -52,8 +52,7 @@ impl ScenarioPlayer {
             .map(|(playback, _)| playback.lock().clone())
     }
 
-    /// Ends the current scenario and begins `scenario`. If one of the new faults is refused, heals the other new
-    /// faults.
+    /// Ends the current scenario and begins `scenario`. If one of its faults is refused, undoes its other faults.
     pub(crate) async fn play(self: Arc<Self>, scenario: Scenario) -> Result<Playback, ServiceError> {
         if !self
             .faults
@@ -91,8 +90,8 @@ impl ScenarioPlayer {
             heal(&self.faults, &scenario).await;
             return Err(error);
         }
-        // The scenario that follows a partition has no faults of its own. In that case, send one message directly to
-        // each node that claims to lead.
+        // If the scenario has no faults of its own, like the one that is played after a partition, send one message
+        // directly to each node that claims to be the leader.
         for node in self.faults.cluster.view().nodes {
             let leads = node
                 .live_status()
@@ -153,9 +152,8 @@ async fn heal_early(healer: Option<(JoinHandle<()>, CancellationToken)>) {
     }
 }
 
-/// Sends one message directly to a leader. If that leader was just cut off, the entry can never be committed. The
-/// periodic publishes do not reliably show this case, because they can go through a node on the other side of the
-/// partition.
+/// Sends one message directly to a leader, to show that a leader that was just cut off can never commit it. The
+/// periodic publishes do not reliably show this, because they can go through a node on the other side of the partition.
 async fn publish_at(leader: NodeSpec) {
     let sending = async {
         let (mut incoming, mut outgoing) = Outside::connect(&wiber_net::login::connector(), &leader).await?;
@@ -170,7 +168,8 @@ async fn publish_at(leader: NodeSpec) {
     }
 }
 
-/// Publishes at a fixed interval until shortly after the healing. No publish waits for an earlier one.
+/// Publishes at a fixed interval until shortly after the faults are healed. The publishes run concurrently, so a slow
+/// one does not delay the next.
 async fn publish_periodically(client: Client, playback: SharedPlayback, longest: Duration) {
     let mut running = JoinSet::new();
     for number in 0.. {

@@ -28,8 +28,8 @@ use crate::{
     request::{ApiError, Arguments, FromParams, Params},
 };
 
-/// A request's body is limited to this factor times the message size limit, or times 1 MiB if that is more. So the
-/// largest message fits even if JSON escapes triple its size, as `\u00e9` does for `é`.
+/// The size limit of a request's body is this factor times the message size limit, and at least this many MiB. The
+/// largest message then fits even if JSON escaping triples its size, as `\u00e9` does for `é`.
 const BODY_FACTOR: usize = 4;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,7 +37,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum total size of the large bodies of all requests. Further requests wait. A body of unknown size reserves the
 /// maximum body size until it has been read.
 const ALL_BODIES_BYTES: usize = 1 << 30;
-/// A body up to this size never waits.
+/// A request body up to this size never waits for the memory budget.
 const SMALL_BODY_BYTES: u32 = 16 << 10;
 
 /// The state of [`limit`].

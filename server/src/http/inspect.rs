@@ -77,9 +77,9 @@ async fn invariants(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -
 
 #[derive(JsonSchema)]
 struct TrendQuery {
-    /// Returns the messages per second of this topic instead of the whole cluster.
+    /// If set, the response has the messages per second of this topic instead of the whole cluster.
     topic: Option<String>,
-    /// Returns the lag of this group of the topic.
+    /// If set, the response is the history of this group's lag on the topic.
     group: Option<String>,
 }
 

@@ -12,7 +12,8 @@ const INTRODUCTION: &str = "Publish and read messages, and control the nodes of 
     The role `operate` includes `publish`, which includes `look`. \
     A name is one part of a path, so write `/` as `%2F`. The length of a name is counted in bytes of UTF-8.";
 
-/// The constants that the comments of described types link to. The document shows their values instead.
+/// The constants that the doc comments of the API's types link to. The OpenAPI document shows their values instead of
+/// the links.
 const LINKED_CONSTANTS: [(&str, usize); 8] = [
     ("crate::tail::MAX_TAIL_LINES", crate::tail::MAX_TAIL_LINES),
     ("wiber_api::service::HISTORY_LIMIT", HISTORY_LIMIT),

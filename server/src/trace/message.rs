@@ -43,8 +43,8 @@ impl TraceExcerpt {
         let others: Vec<_> = fully_traced_messages(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
-        // Compute no usual duration for the first two steps. For the second step, it cannot be computed: the step's
-        // start time is stored only in the record, and the other messages are known only from the trace.
+        // The first two steps get no usual duration. For the second step, the data is missing: its start time is stored
+        // only in a message's record, and the sampled messages are known only from the trace.
         for span in way.spans.iter_mut().skip(2) {
             let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
             let alike = alike.filter(|other| other.step == span.step && other.node == span.node);

@@ -1,4 +1,4 @@
-//! Draws the ribbon below the bars of a log, which names the term of each entry. Pure functions.
+//! Draws the strip that shows the Raft term of each entry, below the bars of a log. The functions are pure.
 
 use wiber_api::log_match::{Entries, terms};
 use wiber_protocol::status::NodeStatus;
@@ -6,7 +6,8 @@ use wiber_protocol::status::NodeStatus;
 use super::axis::Axis;
 use crate::markup::{Markup, markup};
 
-/// Returns one section for each term in the window, and a frame around the places of the `replaced` entries.
+/// Draws a strip with one section for each Raft term in the visible part of the log. If entries were `replaced`, also
+/// draws a frame around their range.
 pub(super) fn ribbon(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Markup {
     let mut ribbon = Markup::default();
     let mut section = |class: &str, first_index: u64, last_index: u64, text: Markup| {

@@ -62,7 +62,8 @@ fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
         named.unwrap_or(&TABS[0]).0
     });
     let playback = Playback::new(tape, tab);
-    // The elections tab has its own steps and controls, so the player ignores moves while that tab is open.
+    // The elections tab has its own steps and controls. While it is open, the player ignores requests to change the
+    // playback position.
     let is_election = derived(move || tab.get() == "elections");
     let go = Callback::new(move |wanted| {
         if !is_election.get_untracked() {

@@ -31,8 +31,7 @@ pub(crate) struct ConversationNews {
 struct RecentNews {
     news: VecDeque<(u64, News)>,
     bytes: usize,
-    /// The news is complete after this log index: no later change has been dropped. `None` until the first entry is
-    /// applied.
+    /// Every change after this log index is still kept here. `None` until the first entry is applied.
     floor: Option<u64>,
 }
 

@@ -36,7 +36,8 @@ use crate::{
     write::{PublishResult, purpose},
 };
 
-/// Maximum number of changes that `commit_posts` commits at once. `POST_RETRY_PAUSE` is the pause after a failed commit.
+/// Maximum number of queued background changes that `commit_posts` commits at once. `POST_RETRY_PAUSE` is the pause
+/// after a failed commit.
 const MAX_POSTS_PER_COMMIT: usize = 256;
 const POST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -166,7 +167,7 @@ impl Broker {
 }
 
 impl<'a> GroupRequests<'a> {
-    /// Attaches the worker's description to every queue join and pull that is made through this handle.
+    /// Makes this handle send the worker's description whenever it joins a queue's group or pulls from a queue.
     pub(crate) fn with_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
         Self {
             worker: Some(worker),
@@ -257,8 +258,8 @@ impl<'a> GroupRequests<'a> {
             sender: self.sender,
             ..self.broker.stamper.work_op(key, action)
         };
-        // Add the worker's name only if the log format supports it, so that a join or a pull never forces the cluster
-        // to switch to a newer format.
+        // Add the worker's name only if the current log format can store it. Otherwise, merely joining a group or
+        // pulling jobs would force the cluster to switch to a newer format.
         if takes_jobs && self.broker.keeps_job_details() {
             let worker = self.worker.and_then(|worker| worker.lock().clone());
             record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());

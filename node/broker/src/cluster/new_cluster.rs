@@ -88,9 +88,9 @@ pub fn force_new_cluster(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // If an earlier start has already forced a new cluster, the operator may have forgotten to remove the options from
-    // the service's command line. `--prepare` is never part of that command line. So a `--give-up-entry` for another
-    // entry counts as a new request only together with `--prepare`.
+    // Tell a new request from options that were left in the service's command line after an earlier start forced a new
+    // cluster. `--prepare` is never left there. So a request is new only if it has `--prepare`, and `--give-up-entry`
+    // names a different entry than before.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
@@ -114,8 +114,9 @@ pub fn force_new_cluster(
         return Ok(identity);
     }
     if let Some(from) = given_up.filter(|_| !is_cut) {
-        // Fail if the entry to give up is the first entry of the already forced cluster. The operator has probably
-        // repeated the earlier command. Giving up that entry would delete everything that the new cluster has stored.
+        // Fail if `--give-up-entry` names the entry with which the current cluster began. The operator has probably
+        // repeated the command that created this cluster. Giving up that entry would delete everything that the cluster
+        // has stored since.
         if other_entry.is_none() {
             bail!(
                 "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \

@@ -149,8 +149,8 @@ impl DeadlineExtender {
                 .map(|grant| reader.answer_action(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // Deliveries to a drained member can be resumed only from log format 5 on. Never resume them if the client
-        // itself asked to stop them.
+        // Resuming the deliveries to a member needs log format 5 or later. Never resume them if it was the client that
+        // asked to stop them.
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained

@@ -1,8 +1,9 @@
 //! Finds the groups and NATS consumers that need an operator's attention, for the alerts and the dashboard.
 //!
-//! There may be 100,000 groups, and the metrics can name only a few. So the node samples all groups in periodic
-//! *rounds*, and records when each problem (*trouble*) began. The metrics name the groups whose trouble has lasted
-//! longest. These groups are the first to reach an alert's duration, so no alert is missed.
+//! There can be 100,000 groups, and the metrics can name only a few. So the node checks all groups periodically, in
+//! *rounds*, and remembers when each problem (*trouble*) began. The metrics name the groups that have had a problem for
+//! longest. An alert fires only once a problem has lasted a while, so these groups trigger it first, and no alert is
+//! missed.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -84,8 +85,9 @@ struct PreviousSample {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
-    /// The number of successful attempts, or `None` if the queue has no sleeping jobs. A job can sleep for days, so the
-    /// oldest open job does not show whether the queue makes progress. This count shows it instead.
+    /// The number of successful attempts, or `None` if the queue has no sleeping jobs. It shows whether a queue with
+    /// sleeping jobs makes progress. The age of the oldest unfinished job cannot show that, because a job can sleep for
+    /// days.
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
@@ -99,9 +101,10 @@ pub(crate) struct TroubleDetector {
     /// The previous round's observations, by topic and group. `None` before the first round.
     seen: Option<BTreeMap<(String, String), (PreviousSample, RatesAndTimers)>>,
     last_round: Option<Instant>,
-    /// The jobs that were lost before the node started. The first round does not report them as new.
+    /// The jobs that were lost before the node started. The detector's first check does not report them as new losses.
     earlier: Losses,
-    /// The cluster time at which the node started. The first round reports only dead letters from this time on.
+    /// The cluster time at which the node started. The detector's first check ignores dead letters from before this
+    /// time.
     began_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! The trace events of changes to the log.
+//! Emits the trace events for changes to the log.
 
 use wiber_protocol::event::EventKind;
 use wiber_state::mutant;
@@ -33,12 +33,13 @@ fn is_followed(entry: &LogEntry) -> bool {
     }
 }
 
-/// Records that the entries after `kept` are discarded. `end` is the term and the index of the log's last entry.
+/// Adds a trace event saying that the log entries after `kept` are discarded. `end` is the term and the index of the
+/// log's last entry.
 pub(super) fn trace_truncation(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
-    // While a deliberate bug is active, leave out the sentence "nothing acknowledged is lost". Those bugs really can
-    // lose acknowledged entries, and the simulation's lessons switch them on and display this text.
+    // Leave out the sentence "nothing acknowledged is lost" while a deliberate bug is switched on, because such a bug
+    // really can lose acknowledged entries. The simulation's lessons display this text with those bugs on.
     let promise = if mutant::is_any_broken() {
         ""
     } else {

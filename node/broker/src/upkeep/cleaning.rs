@@ -36,16 +36,17 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, cleaning pauses after it copies each chunk of records. The pause is the chunk's copy time
-/// multiplied by this factor. Each chunk delays a few publishes. The pause keeps the delayed publishes far below 1% of
-/// all publishes, so cleaning does not affect the p99 latency.
+/// While clients publish, cleaning pauses after each chunk of records that it copies, for this many times as long as
+/// the copying took. Copying a chunk delays a few publishes. With the pause, far fewer than 1% of all publishes are
+/// delayed, so the p99 latency is not affected.
 const PAUSE_PER_WORK: u32 = 256;
-/// The lowest urgency level that cleaning uses during an erasure or on a nearly full disk. Each level divides
-/// `PAUSE_PER_WORK` by four, so at this level cleaning pauses for as long as it has just worked.
+/// During an erasure or on a nearly full disk, cleaning runs at this urgency level or higher. Each level divides
+/// `PAUSE_PER_WORK` by four, so at this level a pause is only as long as the work before it.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// Before cleaning copies more records, it waits at most this long for the previous cut to free disk space.
+/// Before cleaning copies more records, it waits at most this long for its previous deletion from the log to free disk
+/// space.
 const MAX_DELETION_WAIT: Duration = Duration::from_secs(3);
 
 /// The reason why cleaning stopped before it was done.
@@ -67,8 +68,9 @@ struct SurveyInputs {
     expired: Option<u64>,
     unerased: Option<u64>,
     pressure: CleaningPressure,
-    /// The size of the deleted records still on disk, in coarse units so that small changes trigger no new survey. The
-    /// unit is an eighth of a segment, or `min_cleaning_gain_bytes` while a disk is nearly full.
+    /// The size of the deleted records still on disk. It is in coarse units, so that a small change does not trigger a
+    /// new scan for space to free. The unit is an eighth of a segment, or `min_cleaning_gain_bytes` while a disk is
+    /// nearly full.
     dead: u64,
     /// The size of the newest index segment, which is still growing, in the same unit as `dead`. Set only while queues
     /// wait for disk space.
@@ -142,7 +144,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Runs surveys, copies and cuts until no part of the log is worth cleaning.
+/// Frees disk space until no part of the log is worth cleaning. Repeatedly measures the dead bytes, copies live records
+/// to the end of the log, and deletes the start of the log.
 async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     let mut deleted_by = Instant::now();
     loop {
@@ -154,8 +157,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         }
         let snapshot_bytes = replica.state.read().delta_bytes();
         let segments = survey.finish();
-        // How long to pause if this survey finds nothing to do. The pause grows with the survey's duration, so that
-        // surveys take only a small share of the leader's time.
+        // How long to pause if there is nothing to clean. The longer the scan above took, the longer the pause, so that
+        // scanning takes only a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         let force = |index: Option<u64>| plan::plan_forced_cleaning(&segments, snapshot_bytes, index?);
         let worth_it = || {
@@ -195,8 +198,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     }
 }
 
-/// Plans a round whose copies fit on the members' disks. A larger round would use up the reserved space before it
-/// finished, and would free nothing. If no round fits, retries until the deadline `until`.
+/// Plans a round of cleaning that copies no more records than fit on the members' disks. A larger round would use up
+/// the reserved space before it finished, and would free nothing. If no round fits, retries until the deadline `until`.
 async fn await_fitting_plan(
     replica: &Replica,
     segments: &[(u64, LogUsage)],
@@ -215,9 +218,10 @@ async fn await_fitting_plan(
     }
 }
 
-/// Returns the size of the entries that are deleted from the log but still occupy its oldest file. Returns 0 before log
-/// format 4. In those formats, cuts are not aligned to file boundaries, so the next cut is not certain to free this
-/// space.
+/// Returns the size of the entries that are deleted from the log but still occupy its oldest file.
+///
+/// Before log format 4, returns 0. Older formats do not trim the log at file boundaries, so the next trim might not
+/// free this space.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -238,8 +242,9 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    // If a queue is waiting for disk space (`is_starved`), seal even if the estimated `gain` is small. The estimate is
-    // too low then: it ignores records without a body, and workers mostly write such records.
+    // If a queue is waiting for disk space (`is_starved`), end the segment even if the estimated `gain` is small. In
+    // that case the estimate is too low, because it ignores records without a body, and those are most of what workers
+    // write.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
         || (pressure.is_high && is_worth_emergency_cleaning(replica, pressure, gain));
@@ -248,9 +253,9 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // Log format 3 has no `Seal` entry, so use `Erase`, which also ends the index segment. `Erase` makes cleaning
-        // copy all live records of the log, but `Seal` would cause the same copying. The log is deleted from its start,
-        // so freeing the newest segment requires freeing all older segments too.
+        // Log format 3 has no `Seal` entry, so end the index segment with `Erase`. `Erase` also makes cleaning copy all
+        // live records, but that costs nothing extra. The log can be deleted only from its start, so freeing the newest
+        // segment needs those copies anyway.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -258,8 +263,8 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
     commit(replica, term, step.into()).await.map(|()| true)
 }
 
-/// Waits while old log files cannot be deleted yet: a cut's snapshot is still being written, or a backup still needs
-/// the files. Copying more records during this wait would only fill the disk.
+/// Waits until the old log files can be deleted. They must stay while the snapshot that replaces them is being written,
+/// or while a backup needs them. Copying more records in the meantime would only fill the disk.
 async fn await_deletion(replica: &Replica) {
     let is_writing = || {
         matches!(

@@ -52,9 +52,9 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // If this node has just become leader, wait until it has applied the existing log, because that log can contain
-        // a switch to a newer format. Without the wait, this node could encode the records in an old format. Old
-        // formats omit each record's sender (the name of its connection).
+        // If this node has just become leader, wait until it has applied the existing log, which might switch to a
+        // newer format. Otherwise this node could encode the records in an outdated format, and so lose their senders
+        // (the names of their connections).
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -114,11 +114,12 @@ impl Batcher {
         self.raft.is_latest_term(term) && !batch.is_abandoned()
     }
 
-    /// Switches the log to the format `wanted`, and returns `batch`.
+    /// Tries to switch the log to the format `wanted`, and returns the part of `batch` that can be appended.
     ///
-    /// If a member blocks the switch, the usable format is `otherwise` or the current format, whichever is newer.
-    /// Records that need a still newer format are refused, and the rest of the batch is returned. Returns `None` if
-    /// nothing is left to append; all submitters have then been answered.
+    /// After a successful switch, that is the whole batch. If a member blocks the switch, refuses the records that need
+    /// a format newer than both `otherwise` and the current format.
+    ///
+    /// Returns `None` if nothing is left to append. All submitters have then been answered.
     async fn switch_format_for_batch(
         &self,
         term: u64,
@@ -141,8 +142,8 @@ impl Batcher {
 }
 
 impl LogFormat {
-    /// Returns the log entry that makes retention delete the records up to the entry `last_index`. In log format 1, the
-    /// returned entry also cuts the log. In later formats, cleaning cuts the log afterwards.
+    /// Returns the log entry that makes retention delete the records up to the entry `last_index`. In log format 1, it
+    /// also truncates the start of the log. In later formats, log cleaning does that afterwards.
     pub(crate) fn retention_proposal(&self, last_index: u64, clock_ms: u64) -> Proposal {
         if self.is_format_2() {
             return Upkeep::Expire { last_index }.into();

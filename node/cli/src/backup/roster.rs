@@ -116,7 +116,8 @@ impl Roster {
         };
         let members = union(of_cluster(true).flat_map(|(_, line)| &line.nodes));
         if members.is_empty() {
-            // Also use the members that out-of-service nodes list, because a removed node may know its successor.
+            // No node in service has listed members, so also use the lists of the out-of-service nodes. A removed node
+            // might know the node that replaced it.
             let referred = of_cluster(false).flat_map(|(_, line)| &line.nodes);
             known.members = union(known.members.iter().chain(referred));
             let out_of_service = union(of_cluster(false).map(|(node, _)| node));

@@ -13,7 +13,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of a file of the list. A larger file is ignored.
+/// Maximum size of a file that describes a running cluster. A larger file is ignored.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// A running `wiber up`. All paths are absolute.
@@ -26,7 +26,7 @@ pub(crate) struct RunningCluster {
     pub data_root: PathBuf,
 }
 
-/// Keeps a cluster in the list until this value is dropped.
+/// Keeps a cluster in the list of running clusters until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     path: PathBuf,
@@ -34,7 +34,7 @@ pub(crate) struct Registration {
 }
 
 impl RunningCluster {
-    /// Adds this cluster to the list.
+    /// Adds this cluster to the list of running clusters.
     pub(crate) fn register(&self) -> io::Result<Registration> {
         let folder = folder().ok_or_else(|| io::Error::other("HOME is not set"))?;
         let write = || -> io::Result<_> {
@@ -68,7 +68,7 @@ pub(crate) fn list() -> Vec<RunningCluster> {
     clusters
 }
 
-/// Reads a file of the list. Deletes the file if it is stale.
+/// Reads the file that describes one running cluster. Deletes the file if it is stale.
 fn read(path: &Path) -> Option<RunningCluster> {
     let file = File::open(path).ok()?;
     let cluster = serde_json::from_reader(io::BufReader::new((&file).take(MAX_FILE_BYTES))).ok()?;
@@ -80,8 +80,8 @@ fn read(path: &Path) -> Option<RunningCluster> {
     None
 }
 
-/// Returns the folder of the list. It is not in `XDG_RUNTIME_DIR`, because cron jobs and `su` sessions of the same user
-/// lack that variable.
+/// Returns the folder that lists the running clusters. It is not in `XDG_RUNTIME_DIR`, because cron jobs and `su`
+/// sessions of the same user lack that variable.
 fn folder() -> Option<PathBuf> {
     let state = env::var_os("XDG_STATE_HOME")
         .map(PathBuf::from)

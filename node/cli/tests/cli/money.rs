@@ -1,4 +1,4 @@
-//! A chain of three workers moves money between accounts, while leaders and workers are killed.
+//! Tests a chain of three workers that moves money between accounts while leaders and workers are killed.
 
 use std::{collections::BTreeMap, env, process::Command, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Creates two situations that random faults rarely produce while parent jobs sleep and handlers run: a node that
-//! loaded the jobs' steps from a snapshot, and full disks on all nodes.
+//! Creates two situations that random faults rarely produce while jobs with steps are in progress. In one, a node has
+//! loaded the jobs' steps from a snapshot. In the other, the disks of all nodes are full.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -23,7 +23,8 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(30);
 const FULL_DISK_DURATION: Duration = Duration::from_secs(3);
 /// When the disks stay full for this long, the nodes delete even the child results that parent jobs still need.
 const LONG_FULL_DISK_DURATION: Duration = Duration::from_secs(35);
-/// The timeout for both features of each pair to take effect, and then for the pairs' jobs to end.
+/// A timeout for the tests of feature pairs. It limits the wait for both features to take effect, and then the wait for
+/// the test jobs to end.
 const PAIRS_TIMEOUT: Duration = Duration::from_secs(40);
 const CROWDING_PAUSE: Duration = Duration::from_millis(30);
 

@@ -1,4 +1,6 @@
-"""A job as its producer sees it: its details, its result, its retry and its cancellation."""
+"""A producer's handle to a job. With it, the producer can read the job's details and result, and retry or cancel
+the job.
+"""
 
 from __future__ import annotations
 
@@ -117,7 +119,9 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def aretry(self) -> bool:
-        """Runs a delayed or retrying job now, and runs a dead job again. Returns whether it has done so."""
+        """Starts a delayed or retrying job immediately, or runs a dead job again. Returns whether the job was
+        affected.
+        """
         if not await self._client._cluster.has_records(asks_again=True):
             return await compat.retry(self._client._cluster, self._job)
         return bool((await self._ask(" --retry")).get("count"))
@@ -175,7 +179,7 @@ class JobHandle(Generic[T_co]):
     steps = blocking(asteps)
 
     async def achildren(self, join: str) -> Children | None:
-        """Returns the children of the job's join, or `None` if it has no join of this name."""
+        """Returns the child jobs of the job's `join` step with this name, or `None` if there is no such step."""
         name = escaped(label(join, "a join's name"), "a name")
 
         async def read(position: int) -> Any:

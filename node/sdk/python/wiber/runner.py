@@ -42,7 +42,7 @@ def workers_of(tasks: Collection[Task[..., Any]]) -> list[Worker]:
 
 
 def declared_workers() -> list[Worker]:
-    """Returns the workers of `@queue.worker`, and one for each queue that has tasks."""
+    """Returns the workers declared with `@queue.worker`, plus one worker for each queue that has tasks."""
     of_tasks = workers_of(DECLARED.values())
     for worker in of_tasks:
         if any(other.queue._place == worker.queue._place for other in DECORATED):

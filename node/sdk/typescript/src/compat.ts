@@ -17,7 +17,10 @@ import { timedOut } from "./waits.js";
 
 const [RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR] = ["job-group", "job-offset", "result-error"] as const;
 const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
-/** Limits how many waits of one client poll at once, so that thousands of them do not delay its other requests. */
+/**
+ * For each client, limits how many waits for jobs can poll at the same time. Thousands of waits would otherwise
+ * delay the client's other requests.
+ */
 const turns = new WeakMap<Cluster, Places>();
 
 /**
@@ -37,7 +40,7 @@ export function published(first: string, messages: Message[], ids: string[] = []
 export class Finish {
   #result: Message | undefined;
 
-  /** A string `result` is an error message that explains why the handler's value cannot be sent. */
+  /** If the handler's return value cannot be sent, pass the error message as a string in `result`. */
   constructor(
     private readonly job: Fields,
     result: Encoded | string | undefined,
@@ -66,8 +69,8 @@ export class Finish {
   }
 
   /**
-   * Drops the result if it could have caused the refusal `error`, so that the finish can be retried. Returns
-   * whether the result was dropped.
+   * Drops the job's result if it could have caused the refusal `error`. The caller can then try again to mark the
+   * job as done. Returns whether the result was dropped.
    */
   dropsResult(error: Error): boolean {
     const result = this.#result;
@@ -81,9 +84,10 @@ export class Finish {
 }
 
 /**
- * Returns the `NACK` or `REJECT` command that replaces `FAIL` on an older cluster. Sends only the start of the
- * error text. A JavaScript stack begins with the cause, and the cluster would keep only the last 1,024 bytes of a
- * longer text.
+ * Returns the `NACK` or `REJECT` command that replaces `FAIL` on an older cluster.
+ *
+ * Sends only the start of the error text, where a JavaScript stack has the cause. Given a longer text, the cluster
+ * would keep only the last 1,024 bytes, and lose the cause.
  */
 export function failure({ topic, receipt }: Fields, text: string, rejects: boolean, delay?: number): Request {
   const error = escaped(Buffer.from(text).subarray(0, 1_020).toString(), "an error");

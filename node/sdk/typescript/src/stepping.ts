@@ -38,8 +38,8 @@ import { sleep } from "./time.js";
  */
 const PAUSE_MS = 500;
 /**
- * How often a step is sent if the cluster refuses it for a duplicate message id, but does not say which message. A
- * lagging node cannot identify the message, but a later answer might. After these tries, the refusal is final.
+ * How many times to send a step that the cluster refuses for a duplicate message id without saying which message it
+ * is. A lagging node cannot tell, but a later answer might. After the last try, the refusal is final.
  */
 const UNCLEAR_TRIES = 5;
 const STAY_FORMAT = 6;
@@ -49,11 +49,14 @@ const knowStay = new WeakSet<Cluster>();
 export class Stepping implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
-  /** True if a wait or a join has ended the run. The handler's result or error is then ignored. */
+  /**
+   * True if the handler's run has already ended in a step that waits, for example for child jobs. The handler's
+   * result or error is then ignored.
+   */
   isAnswered = false;
   /**
-   * The `STEP` options of a wait or join, if the job's sleep is postponed until the handler has ended. Until then
-   * the worker keeps the job. `fallAsleep` then sends the request with these options.
+   * Set if the job has reached a step that waits, but goes to sleep only after its handler has ended. The worker
+   * keeps the job until then. The value is the options of the `STEP` request that `fallAsleep` will send.
    */
   postponed: string | undefined;
   /**
@@ -172,7 +175,7 @@ export class Stepping implements StepStore {
     throw this.#stop(new JobLost(`the cluster no longer has the ${kind} ${name} of this job`));
   }
 
-  /** Sends the postponed request. Returns whether the job sleeps. */
+  /** Sends the postponed request to put the job to sleep. Returns whether the job is now asleep. */
   async fallAsleep(): Promise<boolean> {
     try {
       return this.postponed === undefined || (await this.#send(this.postponed)) === "sleeping";
@@ -183,16 +186,18 @@ export class Stepping implements StepStore {
   }
 
   /**
-   * Sends a wait or a join, which can put the job to sleep. If the job has a unique name or a key, `--stay`
-   * postpones the sleep until the handler has ended. Otherwise, cancelling the sleeping job would release its name
-   * and key while the handler's `finally` blocks are still running.
+   * Sends a step that can put the job to sleep, such as a wait for a signal or for child jobs.
+   *
+   * If the job has a unique name or a key, the option `--stay` postpones the sleep until the handler has ended.
+   * Without it, cancelling the sleeping job would release the name and the key while the handler's `finally` blocks
+   * still run.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
     const [{ lease }, { cluster }] = [this, this.shift];
     if (!knowStay.has(cluster) && (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT)
       knowStay.add(cluster);
-    // Stop accepting new receipts: the job can wake and be redelivered before this answer arrives. That delivery is a
-    // new run, and replaces this lease.
+    // From now on, treat a redelivery of this job as a new run, not as a new receipt for this one. The job can fall
+    // asleep, wake and be redelivered before the answer below arrives.
     lease.takesReceipts = false;
     lease.watch();
     try {
@@ -221,14 +226,15 @@ export class Stepping implements StepStore {
       try {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
-        // Forget that the cluster supports `--stay`, because a restore may have brought back older nodes.
+        // A node that rejects the syntax might not know `--stay`, so stop assuming that the cluster supports this
+        // option. A restore can bring back older nodes.
         if (codeOf(error) === "usage") knowStay.delete(this.shift.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);
         if (codeOf(error) !== "receipt_expired" || body !== undefined) throw error;
-        // Ask why the receipt has expired. If this request is a retry, the first try might have ended the delivery,
-        // although its answer was lost.
+        // Ask why the receipt has expired. If this request is a retry, the first try might have succeeded and put the
+        // job to sleep, and only its answer was lost.
         const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
         if (answer === "deferred" && !this.lease.takesReceipts) return "sleeping";
         if (answer !== "rejected") throw error;
@@ -255,8 +261,8 @@ export class Stepping implements StepStore {
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {
-      // Call `check` only once the run is over. `check` also throws if the handler was merely told to stop, and a step
-      // that has already run must still be stored in that case.
+      // Call `check` only once the run is over. Before that, `check` would throw as soon as the handler is told to
+      // stop, but a step that has already run must still be stored.
       if (this.isAnswered || !lease.isRunning) this.check();
       const { receipt } = lease.delivery;
       try {

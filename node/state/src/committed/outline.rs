@@ -16,7 +16,7 @@ use wiber_protocol::{
 
 use crate::{Committed, EntryNote, Position, next_lamport};
 
-/// Maximum size of a piece. A larger record gets a piece of its own.
+/// Maximum size of a piece, a part of a log entry that can be read separately. A larger record gets a piece of its own.
 const PIECE_BYTES: usize = 4 << 10;
 
 /// The accepted records of one topic in a log entry, or in a piece of it. Each is decoded only when it is needed.
@@ -31,12 +31,12 @@ pub struct Outline {
 struct FoundRecords {
     /// `(position in the batch, Lamport time)` for each record of the topic.
     records: Vec<(usize, u64)>,
-    /// The pieces, still without their checksums.
+    /// The separately readable parts of the entry. Their checksums are not computed yet.
     pieces: Vec<Piece>,
 }
 
-/// A run of consecutive records in an entry. The run begins and ends with an accepted record of the topic; other
-/// records can lie in between.
+/// A part of a log entry that can be read separately. It is a run of consecutive records that begins and ends with an
+/// accepted record of one topic. Other records can lie in between.
 #[derive(Clone, Default)]
 pub struct Piece {
     /// The piece's byte range within the entry's payload.
@@ -56,9 +56,10 @@ pub struct Pieces {
 }
 
 impl FoundRecords {
-    /// Returns a callback that collects the topic's records and pieces in `self`. Call it once for each record of the
-    /// batch, starting at the beginning of the piece `first`. Pass the record's Lamport stamp, and its byte range. For
-    /// a record of another topic, pass `None` instead of the range.
+    /// Returns a callback that collects the topic's records in `self`, and groups them into separately readable pieces.
+    ///
+    /// Call it once for each record of the batch, starting with the first record of `first`. Its arguments are the
+    /// record's Lamport stamp and its byte range. The range is `None` for a record of another topic.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {
@@ -151,7 +152,8 @@ impl Pieces {
         self.all[..behind].last().filter(|_| offset < self.end_offset)
     }
 
-    /// Builds the outline of `piece` from `bytes`. Returns `None` if the bytes do not match the piece's checksum.
+    /// Skims `bytes`, the stored form of `piece`, and returns an outline of its records. Returns `None` if the bytes do
+    /// not match the piece's checksum.
     pub fn outline(&self, piece: &Piece, bytes: Bytes, note: &EntryNote) -> Option<Outline> {
         if crc32c::crc32c(&bytes) != piece.checksum {
             return None;

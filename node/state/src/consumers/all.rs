@@ -60,13 +60,13 @@ pub struct Consumers {
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ConsumersByFilter,
-    /// The consumers with a *quiet* ledger. A ledger counts ended jobs, and a quiet ledger needs no update until a new
-    /// record matches the consumer's filter.
+    /// The consumers whose count of ended jobs (their *ledger*) needs no update until a new record matches their
+    /// filter.
     quiet: ConsumersByFilter,
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
     /// These records are candidates for deletion.
     ended: Vec<(Key, UnneededRecords, Vec<u64>)>,
-    /// Changes of jobs that are not yet written to the jobs' cards, as `(queue name, report)`.
+    /// Changes that are not yet written to the jobs' stored state, as `(queue name, change)`.
     pub(crate) reports: Vec<(Arc<str>, CardReport)>,
     /// The erasure that the current entry has yet to finish. See [`crate::State::begin_entry`].
     erasing: Option<Erasing>,
@@ -76,7 +76,7 @@ pub struct Consumers {
     touched: Vec<Arc<str>>,
 }
 
-/// The position of a running erasure, which visits the consumers in order (`all/erasing.rs`).
+/// How far an erasure of deleted data has got. The erasure visits the consumers in order (`all/erasing.rs`).
 #[derive(Clone, Debug)]
 struct Erasing {
     with_keys: bool,
@@ -185,9 +185,10 @@ impl Consumers {
         })
     }
 
-    /// Returns the due time of some retry after `clock_ms`. It is not always the earliest, because only each consumer's
-    /// first and last retry are indexed. When a retry becomes due, `apply` has nothing to do: the record just becomes
-    /// deliverable.
+    /// Returns the due time of an upcoming retry, one that is due after `clock_ms`. It is not always the earliest,
+    /// because only each consumer's first and last retry are indexed.
+    ///
+    /// `apply` does not need this time: a retry that becomes due is deliverable without any change to the state.
     pub fn upcoming_retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.

@@ -1,8 +1,9 @@
-//! Keeps one day of *figures* (counts and durations) for each job name, to show which jobs are slow, and since when.
+//! Keeps one day of statistics (counts and durations) for each job name, to show which jobs are slow, and since when.
 //!
-//! Computing the figures from the cards is not possible: cards are removed too soon, and there can be millions.
-//! Instead, each start and end of an attempt is added to a *row*. There is one row for each queue and job name. The
-//! rows are part of the replicated state, so they are the same on every node and survive a restart. No decision of
+//! They cannot be computed from the stored jobs: jobs are removed too soon, and there can be millions. Instead, each
+//! start and end of an attempt is added to a *row*, one for each queue and job name.
+//!
+//! The rows are part of the replicated state, so they are the same on every node and survive a restart. No decision of
 //! `apply` depends on them.
 
 mod row;
@@ -28,15 +29,15 @@ use crate::{
 /// A row is removed after this time without a job. It is more than a day, so that a nightly job keeps its row.
 const ROW_EXPIRY_MS: u64 = 26 * 3_600_000;
 
-/// The key of a row: `(register number, job name)`. Unnamed jobs have the empty name. Once the row limits are reached,
-/// all further names of a queue share the row with the name `None`.
+/// The key of a row of statistics: `(queue number, job name)`. Unnamed jobs have the empty name. Once the row limits
+/// are reached, all further names of a queue share the row with the name `None`.
 pub(crate) type RowKey = (u64, Option<Arc<str>>);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobNameStatistics {
     pub(super) rows: Journaled<RowKey, Arc<Row>>,
-    /// The versions that each queue's workers report, by the queue's register number. A queue without rows has no
-    /// entry.
+    /// The versions that each queue's workers report, by queue number. Only queues that have statistics in `rows` have
+    /// an entry.
     pub(super) versions: Journaled<u64, Arc<Versions>>,
     /// A generous estimate of the encoded size.
     bytes: usize,
@@ -60,8 +61,8 @@ impl JobNameStatistics {
         figures
     }
 
-    /// Adds the counts and durations of `event` to one row, and creates the row if the limits allow. The queue's
-    /// register `number` and the job's `name` identify the row. `event` has at most one duration of each kind.
+    /// Adds the counts and durations of `event` to the statistics row for the queue with this `number` and the job name
+    /// `name`. Creates the row if the limits allow. `event` must have at most one duration of each kind.
     pub(super) fn add(&mut self, number: u64, name: Arc<str>, event: &Bucket, now: Now) {
         if event.failed > 0 && mutant::is_broken(Mutant::FiguresMissFailure) {
             return;
@@ -121,8 +122,8 @@ impl JobNameStatistics {
         }
     }
 
-    /// Removes the row of each job name that `is_used` rejects, and adds the row's counts to the queue's shared row
-    /// (the row with the name `None`). An erasure must remove all text of deleted jobs, and that includes their names.
+    /// Erases the job names for which `is_used` returns false, because an erasure must remove all text of deleted jobs.
+    /// The statistics of each erased name are added to the queue's shared row, which has the name `None`.
     pub(crate) fn erase_names(&mut self, is_used: impl Fn(&str) -> bool) {
         let is_unused = |(_, name): &&RowKey| {
             name.as_deref()

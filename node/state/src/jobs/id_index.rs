@@ -1,5 +1,6 @@
-//! A compact hash index from a job's id to its *slot*, the position of its card. When a job's delay ends, its card
-//! moves to another slot, so such jobs are also indexed by their serial.
+//! A compact hash index that finds a job's stored state (its *card*) by the job's id. It returns the card's position,
+//! called a *slot*. A delayed job moves to another slot when its delay ends, so it is also indexed by its serial
+//! number, which never changes.
 //!
 //! An entry has only eight bytes: a part of the hash, and the low bits of the slot. A lookup can therefore return false
 //! matches, and the caller must compare each candidate with its card. The hashes differ between nodes, so decisions
@@ -13,8 +14,8 @@ use super::card::Slot;
 
 /// The index is split into this many hash tables, so that resizing one table takes little time.
 const TABLE_COUNT: usize = 256;
-/// A hash table entry uses this many bits for the card's slot. One bit distinguishes `Slot::Delayed` from
-/// `Slot::Offset`. The other 39 are enough for 2^39 jobs, counted from the queue's first card.
+/// How many bits of a hash table entry hold the job's position. One bit distinguishes `Slot::Delayed` from
+/// `Slot::Offset`. The other 39 are enough for 2^39 jobs, counted from the queue's first stored job.
 const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
@@ -25,7 +26,8 @@ pub(super) struct IdIndex {
     tables: Vec<HashTable<u64>>,
 }
 
-/// Returns the hash table's hash for `entry`. It depends only on the entry, so resizing a table reads no cards.
+/// Returns the hash table's hash for `entry`. It is computed from the entry alone, so resizing a table does not have to
+/// load any job.
 fn entry_hash(entry: u64) -> u64 {
     (entry >> SLOT_BITS).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -58,9 +60,11 @@ impl IdIndex {
         }
     }
 
-    /// Returns the slots whose entries match the hash of `name`. The caller must check the cards, because hashes can
-    /// collide. An entry stores only the low bits of a slot, so the high bits are restored from `first`, the queue's
-    /// lowest slot number.
+    /// Returns the positions of the jobs that might be indexed under `name`. Hashes can collide, so the caller must
+    /// check each job.
+    ///
+    /// `first` is the queue's lowest position. It supplies the high bits of each result, because the index stores only
+    /// the low bits.
     pub(super) fn candidates(&self, name: impl Hash, first: u64) -> impl Iterator<Item = Slot> {
         let ((at, sought), base) = (self.entry(name, Slot::Offset(0)), Slot::Offset(first).serial());
         let entries = self

@@ -12,11 +12,10 @@ impl State {
         self.topics.trims.trimmed_since(from, self.next_index())
     }
 
-    /// Returns whether a record that was first written at the log index `from` or later could have been deleted from
-    /// the start of `topic`. Deletions by the cluster's retention do not count.
+    /// Returns whether the start of `topic` might have lost a record that was first written at the log index `from` or
+    /// later. Deletions by the cluster's retention do not count.
     ///
-    /// The answer is exact if `from` is in the growing index segment. Otherwise the function can return true although
-    /// no such record was deleted.
+    /// The answer is exact if `from` is in the newest index segment. For an older `from`, it can be a false positive.
     pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
         // The topic was deleted or recreated after `from`. The state has no data on the earlier topic with this name,
         // so assume that it lost records written since `from`.

@@ -1,11 +1,11 @@
 //! Tests liveness: that every job eventually ends. The other tests check safety.
 //!
-//! The test has two phases. In the fault phase, a random log mixes order, lanes, limits, crashing jobs, lost nodes and
-//! changes of settings. A member must not lose a job before the job's deadline.
+//! The first phase applies a random log with crashing jobs, lost nodes and changing settings for order, lanes and
+//! limits. It checks that no job is taken from its worker before the job's deadline.
 //!
-//! In the recovery phase, the faults stop, and one worker must finish every job under the same order, lanes and limits.
-//! The test appends only the entries that a real leader and that worker would append. So the test also fails if the
-//! state forgets to schedule a wake-up.
+//! In the second phase, the faults stop, and one worker must finish every job under the same settings. The test appends
+//! only the entries that a real leader and that worker would append. So it also fails if the state forgets to schedule
+//! a wake-up.
 
 use std::collections::BTreeMap;
 
@@ -31,11 +31,11 @@ const PULL_POLL_INTERVAL_MS: u64 = 1_000;
 const DRAIN_TIMEOUT_MS: u64 = 600_000;
 const MOST_ENTRIES: u64 = 20_000;
 
-/// The token, the delivery and the deadline of each job that a member holds, by offset.
+/// The jobs that members hold, by offset: `(member's token, delivery number, deadline)`.
 type HeldJobs = BTreeMap<u64, (u64, u64, u64)>;
 
-/// Returns the group's id. The id changes when the group is deleted, which a sweep can do several entries after the
-/// request.
+/// Returns the group's id, or `None` once the group is deleted. A large deletion can finish several log entries after
+/// it was requested.
 fn group_id(log: &RandomLog) -> Option<u64> {
     log.state.consumers.get(&log.group).map(|group| group.id)
 }
@@ -62,7 +62,7 @@ fn held_jobs(log: &RandomLog) -> HeldJobs {
     group.members().flat_map(of_member).collect()
 }
 
-/// Returns whether applying `record` is a valid reason for the holder `token` to lose the job at `offset`.
+/// Returns whether `record` is a valid reason to take the job at `offset` away from the worker `token`.
 fn may_take(record: &Record, offset: u64, token: u64) -> bool {
     match Command::classify(record) {
         Command::Work(op) => match op.action {
@@ -70,14 +70,14 @@ fn may_take(record: &Record, offset: u64, token: u64) -> bool {
             WorkAction::Leave { token: leaving, .. } => leaving == token,
             _ => false,
         },
-        // Any group command is a valid reason, because it can acknowledge the job by offset or move the group's
-        // position.
+        // Any group command can rightly take the job from its worker: it can acknowledge the job by offset, or move the
+        // group's position.
         Command::Group(_) => true,
         _ => false,
     }
 }
 
-/// Applies `entries` random entries. Fails if an entry takes a job from its holder without a valid cause.
+/// Applies `entries` random entries. Fails if an entry takes a job away from its worker without a valid cause.
 fn run_fault_phase(log: &mut RandomLog, entries: u64) -> Result<(), String> {
     for _ in 0..NEWEST_FORMAT_INDEX {
         log.step();
@@ -173,9 +173,8 @@ impl RecoveryPhase {
                     lane: lane.clone(),
                     changes,
                 });
-                // If the lane is still paused, the request was refused because the lane does not currently exist. For a
-                // lane that does not exist, the only accepted change is to remove its settings. So reset all of them to
-                // the defaults.
+                // If the lane is still paused, it does not currently exist, so the request was refused. Such a lane
+                // accepts only one change: removing its settings. Do that by resetting them all to the defaults.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
                     self.apply_action(WorkAction::SetLane { lane, changes });
@@ -237,7 +236,8 @@ impl RecoveryPhase {
         Some(())
     }
 
-    /// Joins the group, or requests jobs if the node's state shows that the request would have an effect.
+    /// Lets the worker ask for jobs. A member joins the group if it has not joined yet. A pulling worker pulls, but
+    /// only if the state shows that a pull would have an effect.
     fn request_jobs(&mut self) -> Option<()> {
         let (consumer, now_ms) = (self.consumer()?, self.now_ms);
         let plan =

@@ -26,15 +26,15 @@ const MIN_DELETIONS_AT_ONCE: u64 = 2;
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Arrival {
     pub log_index: u64,
-    /// The first log index of the growing segment.
+    /// The first log index of the newest index segment, which is still growing.
     pub segment: u64,
     pub clock_ms: u64,
     /// The cluster's total downtime up to the record's arrival.
     pub downtime_ms: u64,
     /// Whether `downtime_ms` is provisional. If so, a later entry can correct the time of the record.
     pub is_unsure: bool,
-    /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `MIN_DELETIONS_AT_ONCE`
-    /// old rows or spans to make room.
+    /// Whether the current log entry has already deleted as much as one entry is allowed to. Adding the record then
+    /// deletes at most `MIN_DELETIONS_AT_ONCE` old records, or spans of records, to make room.
     pub is_out_of_work: bool,
     /// For a tombstone: whether the caller itself deletes the older records with the same key.
     pub sweeps_key: bool,
@@ -220,11 +220,11 @@ impl Topic {
         (records > 0 || bytes > 0).then_some((records, bytes))
     }
 
-    /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are
-    /// already met.
+    /// Deletes the oldest stored records (one row, or part of a span) to bring the topic within its size limits.
+    /// Returns false if the topic is already within them.
     ///
-    /// After `keep_per_key` was lowered, a sweep deletes the old values of keys. That sweep might free enough room by
-    /// itself, so while it runs, this function deletes nothing and returns false.
+    /// Also returns false, and deletes nothing, while old values of keys are being deleted because `keep_per_key` was
+    /// lowered. That deletion might free enough room by itself.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;
@@ -305,9 +305,8 @@ impl Topic {
         self.repeat(MAX_DELETIONS_AT_ONCE, Self::enforce_settings_step);
     }
 
-    /// Removes the topic's own settings, so that the cluster's retention applies again. Retention has already deleted
-    /// other topics' records up to the log entry `expired`. This topic now catches up and deletes its records up to
-    /// that entry.
+    /// Removes the topic's own settings, so that the cluster's retention applies again. Also deletes the topic's
+    /// records up to the log entry `expired`, which retention has already done for the other topics.
     pub(crate) fn use_cluster_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {
@@ -372,7 +371,7 @@ impl Topic {
         self.trim(offset);
     }
 
-    /// Deletes the topic. Returns its table, like [`Self::purge`].
+    /// Deletes the topic. Returns its row table, if there is one, so that the caller can free it on another thread.
     pub(crate) fn delete(&mut self, clock_ms: u64) -> Option<RowTable> {
         let table = self.purge(u64::MAX);
         self.set_settings(None);

@@ -40,7 +40,7 @@ wire! { Compact:
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EncodingBaseline {
     pub segment: u64,
-    /// The first log entry that was not cleaned when the segment began.
+    /// The index up to which the log had been cleaned when the segment began: the first entry not yet cleaned.
     pub uncleaned: u64,
 }
 
@@ -182,8 +182,8 @@ impl Topic {
             last_log_index: end.last_log_index,
             ..Self::default()
         };
-        // A segment's file does not store `log_start_offset`. If the topic has records, leave the field at 0.
-        // `read_changes` then keeps the previous value.
+        // A segment's file does not store `log_start_offset`. It can be derived only for an empty topic. For a topic
+        // with records, leave it at 0, which makes `read_changes` keep the previous value.
         let Some((meta, records)) = records else {
             topic.log_start_offset = end.high_watermark + 1;
             return topic;
@@ -204,9 +204,9 @@ impl Topic {
         topic
     }
 
-    /// Sets the time of the newest span to `clock_ms`, the time when its segment is sealed. Files of format 1 store
-    /// only the sealing time. So applying the log must use that time too, or it would produce a different state than
-    /// reading the files.
+    /// Sets the time of the newest span of records to `clock_ms`, the time when its index segment is sealed. Index
+    /// files of format 1 store only that time. Applying the log must use it too, so that it produces the same state as
+    /// reading those files.
     pub(crate) fn set_newest_span_time(&mut self, clock_ms: u64) {
         if let Some(span) = self.spans.back_mut() {
             span.clock_ms = clock_ms;

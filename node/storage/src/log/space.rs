@@ -25,7 +25,7 @@ pub struct Reserved {
     pub copied_bytes: u64,
 }
 
-/// A guard that keeps the log from reserving more disk space. Drop it to end the loan. See [`Log::lend_reserved_space`].
+/// While this guard exists, the log reserves no more disk space. See [`Log::lend_reserved_space`].
 pub struct ReserveLoan(Arc<Shared>);
 
 impl Drop for ReserveLoan {

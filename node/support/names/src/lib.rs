@@ -112,8 +112,7 @@ impl<'a> Lookups<'a> {
         }
     }
 
-    /// Returns whether to stop waiting. Once one host has an address, the wait for the other hosts lasts at most `grace`
-    /// longer.
+    /// Returns whether to stop waiting. Once one host has an address, the other hosts get at most `grace` more time.
     fn should_stop_waiting(&mut self, grace: Duration) -> bool {
         self.pending.retain(|host| {
             let is_known = !known(host).is_empty();
@@ -204,7 +203,8 @@ async fn resolve_addresses(host: &str, resolve: Resolver) -> io::Result<Vec<Sock
         .unwrap_or(earlier))
 }
 
-/// Connects to the first address of `host` that answers, without a timeout. The connection ends if that machine vanishes.
+/// Connects to the first address of `host` that answers. Connecting has no timeout. If the other machine later
+/// vanishes, the connection ends instead of hanging.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let stream = connect_to_any(host, port).await?;
     keepalive::end_when_silent(&stream)?;

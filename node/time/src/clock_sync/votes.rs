@@ -50,8 +50,9 @@ impl ClockSync {
             })
     }
 
-    /// Returns the maximum difference between this node's cluster time and the cluster times of the closest majority.
-    /// The result expires when that majority no longer promises to keep its clock models.
+    /// Returns a bound on how far this node's cluster time is from that of a majority of the voters. Uses the majority
+    /// whose times are closest. Each voter promises to keep its clock model only for a while, so the bound expires with
+    /// those promises.
     pub(super) fn majority_within(&self, mut all: Vec<PeerDistance>) -> Option<Bound> {
         all.sort_unstable_by_key(|away| away.reach_ns);
         let mut worst = Bound {

@@ -23,13 +23,14 @@ use crate::{
 
 /// A client sets this bit in `flag` to get an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
-/// How long a [lapsed](Source::Lapsed) subscription waits for its client to subscribe again.
+/// How long a [lapsed](Source::Lapsed) subscription is kept after its client was told to subscribe again.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OpenedBy {
     Client,
-    /// The token's claim `channels` opened the subscription. An SDK can reopen it only by reconnecting.
+    /// The subscription was opened because the `channels` claim of the user's token lists the channel. An SDK can
+    /// reopen it only by reconnecting.
     Claim,
 }
 
@@ -37,7 +38,8 @@ pub(super) enum Source {
     /// The user's personal channel. Its notifications arrive through the mailbox.
     Personal,
     Topic(Box<Cursor>),
-    /// The gateway is fetching the new epoch, because a topic from the claim `channels` has received its first record.
+    /// The topic has received its first record, which changes its epoch, and the gateway is fetching the new epoch.
+    /// Used for subscriptions that come from the `channels` claim of the user's token.
     Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
     /// The client was told to subscribe again. While the gateway waits for it, the client stays in the presence list
     /// and keeps the rights of its subscription token.
@@ -126,8 +128,9 @@ impl Session {
         opener: OpenedBy,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
-            // Send no typing or join events on a channel from the claim `channels`. These events have no offset. With
-            // Protobuf, the JavaScript SDK would read the missing offset as 0 on this kind of channel.
+            // Send no typing or join events if the subscription comes from the `channels` claim of the user's token.
+            // These events have no offset, and on such a subscription the JavaScript SDK would read the missing offset
+            // as 0 when it uses Protobuf.
             OpenedBy::Claim => WantedEvents::News,
             OpenedBy::Client if !asked.join_leave => WantedEvents::Typing,
             OpenedBy::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,

@@ -1,5 +1,5 @@
-//! A reader that has joined a feed. It gets recent records from the feed, and reads the records that the feed lacks from the
-//! log, page by page.
+//! A reader of a feed, the subscription that several readers share. It gets recent records from the feed. Any records
+//! that the feed lacks, it reads from the log, page by page.
 
 use std::{
     sync::Arc,
@@ -30,8 +30,8 @@ const LAG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct FeedReader {
     pub seat: FeedCursor,
     subscribed: Arc<SubscribedFeed>,
-    /// The task that loads the next page. A separate task is needed, because a reader that is not polled must not hold
-    /// a read permit or a memory reservation.
+    /// The task that loads the next page. It is a separate task so that the load finishes even if nobody polls this
+    /// reader. A stalled load would keep holding its read permit and memory reservation.
     loading: Option<AbortOnDropHandle<PageResult>>,
     page: Option<Box<Page>>,
     lag_told_at: Option<Instant>,

@@ -86,7 +86,8 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
     Some(letters)
 }
 
-/// Reads the newest letters that are neither redriven nor dropped, beginning with `read`. Returns them oldest first.
+/// Reads the newest dead letters that have not been redriven or dropped. `read` is the first request to make. Returns
+/// them oldest first.
 async fn read_open(
     client: &Client,
     mut read: Read,
@@ -97,7 +98,8 @@ async fn read_open(
     for _ in 0..MAX_READS {
         let page = client.read_page_detailed(&read).await?;
         if end != u64::MAX && page.next_offset < end {
-            // The letters are too large for one read. Start closer to the end, so that the list has no gap.
+            // The dead letters are too large for one read, so the page stopped short of `end`. Read again from closer
+            // to `end`, so that the list has no gap.
             read = read.from(ReadFrom::Offset(end - (page.records.len() as u64).max(1)));
             continue;
         }
@@ -180,8 +182,8 @@ pub(super) async fn republish(
             format!("The dead letter cannot be read: {error}."),
         )
     })?;
-    // Derive the id from the letter's Lamport time, which is unique, and from the edited text. So the cluster
-    // recognises a repeated request from any gateway.
+    // Derive the message id from the dead letter's unique Lamport time and from the edited text. A repeated request
+    // then gets the same id on any gateway, so the cluster recognises it as a duplicate.
     let edit = text.as_ref().map(|text| {
         format!(
             "-{:016x}",

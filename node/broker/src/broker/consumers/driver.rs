@@ -61,13 +61,13 @@ struct DeliveryRound {
     wants: PullDemand,
     forecast: DeliveryForecast,
     revision: u64,
-    /// The grants that this node expects in return for requesting the planned messages.
+    /// The deliveries that this node expects to be granted when it requests the planned messages.
     grants: Vec<DeliveryGrant>,
     /// This node's place in the rotation of nodes that request messages: `(number of nodes ahead of this node, number
     /// of nodes that want messages)`.
     turns: (usize, usize),
-    /// With the replay policy `original`, messages published up to this time are delivered at their original intervals.
-    /// It is the consumer's creation time. `None` for other replay policies.
+    /// The consumer's creation time, if its replay policy is `original`. Messages published up to this time are
+    /// delivered at their original intervals.
     replays_until_us: Option<i64>,
     /// Whether this node may make an advance request: a request that waits at the leader until new messages arrive.
     may_advance: bool,
@@ -104,11 +104,11 @@ struct DeliveryDriver<'a> {
     /// of doing both at once.
     reads_first: bool,
     pace: ReplayPace,
-    /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
-    /// offset is valid only for that revision.
+    /// How far the search for new messages has got, as `(consumer revision, offset)`. There is no new message below the
+    /// offset. Once the consumer has another revision, the offset is no longer valid.
     searched: (u64, u64),
-    /// If the last search found no messages, the value of [`PullDemand::added_patient`] at that time. The next search
-    /// compares the values to see whether a new pull has begun to wait since.
+    /// Set if the last search found no messages. Holds the value that [`PullDemand::added_patient`] had then. If that
+    /// value has changed by the next search, a new pull has begun to wait.
     idle_for: Option<u64>,
 }
 
@@ -297,9 +297,9 @@ impl DeliveryDriver<'_> {
                 );
                 let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
-                // Do not save the search position if this search and the previous search both found nothing, and no new
-                // pull has begun to wait in between. Saving the position skips the non-matching messages permanently,
-                // but a later change of the filter could still make them match.
+                // Do not save the search position while the consumer stays idle. Saving it would skip the non-matching
+                // messages for good, although a later change of the filter could make them match. The consumer stays
+                // idle if two searches in a row find nothing, and no new pull begins to wait between them.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
@@ -342,8 +342,8 @@ impl DeliveryDriver<'_> {
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
         }
-        // If the messages might not be enough for all nodes, share them. Wait one turn for each node that is ahead in
-        // the rotation, and then request only this node's share.
+        // If there might be too few messages for all nodes, split them fairly. The nodes take turns: first sleep one
+        // turn for each node that comes before this one, and then request only this node's share.
         if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.forecast.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
@@ -374,8 +374,8 @@ impl DeliveryDriver<'_> {
             .take_while(|grant| !is_readable(grant))
             .count();
         if unreadable > 0 {
-            // This node cannot read the next messages. Request them anyway, because `send` can defer only messages that
-            // were granted.
+            // This node cannot read the next messages. Request them anyway: `send` can postpone a message only after it
+            // has been granted to this node.
             let granted = self
                 .grants
                 .request(round.request(unreadable), wants.added)

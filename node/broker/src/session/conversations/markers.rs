@@ -1,6 +1,8 @@
 //! Moves the markers that say how far people have read their conversations.
 //!
-//! A marker is a record of [`MARKERS_TOPIC`]. Its key is `<side> <topic>`, and its body is `<origin> <offset>`.
+//! A marker is a record of [`MARKERS_TOPIC`]. Its key is `<side> <topic>`, where the side (0 or 1) says which of the
+//! conversation's two people it belongs to. Its body is `<origin> <offset>`. The origin changes when the topic's
+//! offsets restart.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +26,8 @@ const MARKERS: HiddenTopic = HiddenTopic {
     discard: Discard::Old,
 };
 
-/// Returns the offset in a marker's body, or 0 if the topic's offsets have restarted since the marker was written.
+/// Returns the offset that is stored in the `body` of a read marker, which says how far a person has read. Returns 0 if
+/// the topic's offsets have restarted since the marker was written.
 pub(super) fn offset_in(body: &[u8], origin: u64) -> u64 {
     let offset = body.strip_prefix(format!("{origin} ").as_bytes());
     offset

@@ -34,10 +34,10 @@ const AMPLE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 enum SpaceRemedy {
     /// The member only has to wait for cleaning to continue.
     Cleaning,
-    /// The member needs permission to spend its reserve on entries or a snapshot.
+    /// The member needs permission to use its reserved disk space for receiving entries or a snapshot.
     Permission,
-    /// The member needs the leader to cut its own log at this index or later. The leader then sends the member a
-    /// snapshot instead of the missing entries.
+    /// The member needs the leader to delete the start of the leader's log, at least up to this index. The leader then
+    /// sends the member a snapshot instead of the missing entries.
     Cut(u64),
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct CleaningPressure {
     pub is_high: bool,
     /// Whether a queue is blocked because the disk reserve is used up. Cleaning is then worth any cost.
     pub is_starved: bool,
-    /// A member with a full disk needs the log to be cut at this entry or later.
+    /// Set if a member with a full disk needs the start of the log to be deleted, at least up to this entry.
     pub cut: Option<u64>,
 }
 
@@ -75,8 +75,8 @@ fn space_remedy_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemed
     Some(if gets_snapshot(replica, member) {
         SpaceRemedy::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // The leader has committed a cut that reaches far enough, but has not yet deleted the entries before the cut.
-        // The member must wait, because the leader would still send those entries instead of the snapshot.
+        // The leader has committed the deletion of its log past this member's last entry, but has not carried it out
+        // yet. The member must wait: until then, the leader would send it the old entries instead of a snapshot.
         SpaceRemedy::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         SpaceRemedy::Cut(member.end_index)
@@ -119,8 +119,9 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // This mutant (a deliberate bug for the simulation) reports no pressure, to imitate a large log. The reserve of
-        // a large log is less than 1% of the log's size, so using up the reserve would not trigger cleaning there.
+        // A deliberate bug for the simulation: never report that cleaning is urgent. This imitates a large log, whose
+        // reserved space is less than 1% of its size. There, using up the reserve would not be enough to trigger
+        // cleaning.
         return CleaningPressure::default();
     }
     let space = &replica.disk_space;
@@ -143,9 +144,10 @@ pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     pressure
 }
 
-/// Returns how many bytes cleaning is allowed to copy now. While clients can still publish, the copies must not fill
-/// any member's disk. Once full disks have stopped publishing, the limit is the reserve's budget for
-/// `WritePurpose::Copies`.
+/// Returns how many bytes of live records the log cleaning can copy now.
+///
+/// While clients can still publish, the copies must not fill any member's disk. Once full disks have stopped
+/// publishing, the copies can use only the part of the reserved space that is set aside for `WritePurpose::Copies`.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
     if space.is_full() || space.log_file_size_limit().is_some() {
@@ -280,8 +282,8 @@ async fn request_all_disk_reports(replica: &Replica, is_stalled: bool) {
         sizes.sort_unstable();
         sizes.into_iter().nth_back(voters.len() / 2)
     });
-    // If a member has not answered and commits still succeed, keep the previous estimate of the majority's free space.
-    // The silent member could have free space, so an estimate without it could be too low.
+    // If a member has not answered, it could have free space, so a new estimate of the majority's free space could be
+    // too low. Keep the previous estimate in that case, as long as commits still succeed.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
         space.set_majority_spare_bytes(spare_bytes, spent_before);

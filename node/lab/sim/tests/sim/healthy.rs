@@ -77,7 +77,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
         let (leaders, followers): (Vec<_>, Vec<_>) = cluster.hosts.iter().partition(|host| host.leads());
         let leader = leaders[0];
         let mut wire = Wire::connect(cluster, leader.index).expect("a node that listens");
-        // Publish three records first, so that the first follower also lacks committed entries.
+        // Kill the followers one at a time. Publish three records in between, so that the first follower misses some
+        // committed entries.
         for (follower, records) in followers.iter().zip([3, 0]) {
             follower.held_down.store(true, Relaxed);
             follower.hurry.store(true, Relaxed);

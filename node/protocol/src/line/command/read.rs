@@ -22,15 +22,17 @@ const BAD_TABLE_START: LineError =
 pub enum ReadSelect {
     #[default]
     All,
-    /// The current value of this key, or nothing if the key's newest record is a tombstone. The command's start is
-    /// ignored. The parser sets it to `Last(1)`.
+    /// The current value of this key, or nothing if the key's newest record is a tombstone. The start position of the
+    /// read is ignored; the parser sets it to `Last(1)`.
     Value(String),
-    /// The stored records of this key, including tombstones. The start is `Last` or `From`.
+    /// The stored records of this key, including tombstones. The read's start position is `ReadStart::Last` or
+    /// `ReadStart::From`.
     Versions(String),
-    /// The first page of the table: the newest record of each key, without tombstones. The command's start is ignored.
-    /// The parser sets it to `From(0)`.
+    /// The first page of the topic's table: the newest record of each key, without tombstones. The start position of
+    /// the read is ignored; the parser sets it to `From(0)`.
     Table,
-    /// A later page of the table, with tombstones. The start is `From`.
+    /// A page after the first of the topic's table (the newest record of each key), including tombstones. The read's
+    /// `start` is `ReadStart::From`.
     TableFrom,
 }
 

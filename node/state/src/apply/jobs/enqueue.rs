@@ -1,5 +1,7 @@
-//! Checks new jobs for duplicate ids and unique names, and creates their cards. `number` identifies the *register* that
-//! holds a queue's cards, and a *slot* is the position of one card.
+//! Checks new jobs for duplicate ids and unique names, and creates their stored state.
+//!
+//! In this file, a *card* is one job's stored state, and a *slot* is its position. `number` identifies the queue's
+//! collection of cards, its *register*.
 
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ use crate::{
 /// How the existing jobs with the same unique name affect a new job.
 #[derive(Default)]
 struct UniqueVerdict {
-    /// If the new job is dropped as a duplicate, the serial of the existing job.
+    /// If the new job is dropped as a duplicate, this is the serial number of the existing job.
     kept: Option<u64>,
     replaced: Option<(Slot, Card)>,
     /// Whether the new job must wait for the end of an existing job.
@@ -33,8 +35,8 @@ struct UniqueVerdict {
 }
 
 impl State {
-    /// Checks whether an enqueued job may be stored. If not, returns the outcome for the client. If this returns
-    /// `None`, the caller must still check the limits that apply to all messages.
+    /// Returns the answer for the client if the enqueued job must not be stored. `None` means that the job passes the
+    /// checks for jobs. The caller must then still check the limits that apply to all messages.
     pub(in crate::apply) fn job_refusal(
         &self,
         record: &Record,
@@ -71,8 +73,7 @@ impl State {
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
         // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check this
-        // for every job that sets `replaces`, even if no job to replace was found. The job to replace could come
-        // earlier in the same batch, and would then not be stored yet.
+        // even if no job to replace was found: that job could come earlier in the same batch, and not be stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -129,9 +130,8 @@ impl State {
             .collect();
         all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
-        // Look for an open job that the new job duplicates. Ignore a cancelled job that is still on a worker, because a
-        // cancelled job will not do the work. If a running job enqueues the new job in a step, ignore that running job
-        // too.
+        // Look for an unfinished job that the new job duplicates. Two jobs do not count: a cancelled job that is still
+        // on a worker, because it will not do the work, and the running job that is enqueuing the new one.
         let compared = if self.format.at_least(FLOWS_FORMAT) {
             all.len()
         } else {
@@ -265,8 +265,8 @@ impl State {
         )
     }
 
-    /// Creates the card for a message that was just stored, if its topic is a queue. `offset` is `None` for a delayed
-    /// message.
+    /// Creates the job state (the card) for a message that was just stored, if its topic is a queue. `offset` is `None`
+    /// for a delayed message.
     pub(in crate::apply) fn create_job_card(&mut self, record: &Record, offset: Option<u64>) {
         let Some(number) = self.jobs.register_number(&record.topic) else {
             return;
@@ -282,8 +282,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // Copy the enqueue time, the claim on a unique name, and the steps from the delayed job's old card. The
-            // other fields come from the message, because a card created by `backfill_delayed_card` does not have them.
+            // Carry over the enqueue time, the unique name and the steps that were stored while the job was delayed.
+            // Take the other fields from the message, because `backfill_delayed_card` does not store them.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -291,8 +291,8 @@ impl State {
             self.jobs.labels.release(old.user);
         }
         self.jobs.cards.insert(number, Slot::Offset(offset), &card);
-        // A job that does not match the group's filter never runs. If the job was enqueued or delayed, end it as
-        // cancelled, because a client could be waiting for it. For any other message, just discard the card.
+        // A job that does not match the group's filter never runs. If it was enqueued as a job, or was delayed, end it
+        // as cancelled, because a client could be waiting for it. If it is a plain message, just discard its job state.
         let group = self.consumers.get(&Key::queue(record.topic.clone()));
         if group.is_some_and(|group| !group.definition.filters.is_empty())
             && self.open_job(number, offset, self.clock_ms).is_none()
@@ -344,7 +344,7 @@ impl State {
         self.jobs.cards.insert(number, slot, card);
     }
 
-    /// Returns the slot of the delayed message with this id.
+    /// Returns where the delayed message with this id is stored.
     pub(super) fn delayed_slot(&self, number: u64, id: &str) -> Option<Slot> {
         let mut cards = self.jobs.cards_with_id(number, id);
         cards
@@ -369,8 +369,8 @@ impl State {
         self.jobs.labels.text(card.user)
     }
 
-    /// Finds the queue's next delayed message after the id `after`, and creates a card for it if it has none. Cards are
-    /// missing for messages that were stored before their queue had a register.
+    /// Finds the queue's next delayed message after the id `after`, and creates its stored job state (its card) if it
+    /// has none. A message has none if it was stored before its queue began to keep such state.
     pub(super) fn backfill_delayed_card(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self

@@ -69,7 +69,8 @@ pub(crate) fn definition_with_changes(
 }
 
 impl Consumer {
-    /// Creates a group that starts at `offset`. The group has no ledger until [`Self::init_from_topics`] is called.
+    /// Creates a group that starts at `offset`. Call [`Self::init_from_topics`] afterwards to set up its count of ended
+    /// jobs (the ledger).
     pub(crate) fn new_group(
         origin: Origin,
         format_rules: FormatRules,
@@ -91,8 +92,8 @@ impl Consumer {
         group
     }
 
-    /// Initializes the parts of a new consumer that depend on its topics: the existing dead letters, the ledger and the
-    /// priorities.
+    /// Initializes the parts of a new consumer that depend on its topics: the existing dead letters, the count of ended
+    /// jobs (the ledger) and the priorities.
     pub(crate) fn init_from_topics(&mut self, key: &Key, topics: &Topics) {
         let dead = self
             .format_rules
@@ -108,8 +109,8 @@ impl Consumer {
         }
     }
 
-    /// Converts a group of log format 1 or 2. Its unacknowledged records become pending without a holder, as if their
-    /// workers' nodes had been lost.
+    /// Converts a group of log format 1 or 2. Its unacknowledged records become pending but belong to no worker, as if
+    /// their workers' nodes had been lost.
     pub(crate) fn from_legacy_group(
         old: &GroupState,
         origin: Origin,
@@ -178,9 +179,9 @@ impl Consumer {
 
     /// Moves the group to the offset `next`, and forgets its pending jobs.
     ///
-    /// Redriven jobs stay pending. A dead letter cannot be redriven twice, so a forgotten redriven job would never run.
-    /// The exception is a redriven job whose original record is still stored at or after `next`. That job is forgotten,
-    /// because the group will deliver the record again anyway.
+    /// Keeps the pending jobs that were redriven (retried from a dead letter). A dead letter can be redriven only once,
+    /// so they would otherwise never run. Such a job is forgotten only if its original record is still stored at or
+    /// after `next`, because the group will deliver that record again anyway.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.prune_cancelled(next, source);

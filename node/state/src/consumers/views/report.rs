@@ -38,7 +38,8 @@ impl Consumer {
         self.backlog.position(self.source(key, topics))
     }
 
-    /// Counts the undelivered records below the consumer's position. They wait for a locked key or in a lane.
+    /// Counts the records that the consumer has skipped for now, because their key is locked or they are waiting in a
+    /// lane.
     pub(crate) fn skipped_waiting_count(&self, key: &Key, topics: &Topics) -> u64 {
         self.backlog.count_skipped_records(self.source(key, topics)).0
     }
@@ -47,7 +48,7 @@ impl Consumer {
         self.holders.get(self.holders.number_of(token)?)
     }
 
-    /// Returns the members, and the pulls that still have jobs.
+    /// Returns the workers that can hold jobs: all members, and each pull request that still has unanswered jobs.
     pub fn holders(&self) -> impl ExactSizeIterator<Item = &Holder> {
         self.holders.iter().map(|(_, holder)| holder)
     }
@@ -94,7 +95,8 @@ impl Consumer {
         self.backlog.skips().ranges_after(after)
     }
 
-    /// Returns the offset and the attempts of each pending record that is not parked.
+    /// Returns the offset and the number of attempts of each pending record. Leaves out parked records: dead jobs that
+    /// keep their key locked.
     pub fn open_records(&self) -> impl Iterator<Item = (u64, u64)> {
         let open = self
             .pending()
@@ -103,7 +105,8 @@ impl Consumer {
         open.map(|(offset, pending)| (*offset, pending.attempts))
     }
 
-    /// Returns whether a pull at `now_ms` would get an isolated job, or would find that a holder's deadline has passed.
+    /// Returns whether a pull at `now_ms` would find something due: a job that must run alone on a worker, or a running
+    /// job whose deadline has passed.
     pub fn has_overdue(&self, now_ms: u64) -> bool {
         let may_start = |offset| self.allowed_starts(now_ms) > 0 || self.pending()[&offset].is_at_worker();
         let isolated = self.pending().first_due(WaitReason::Alone, now_ms);
@@ -114,14 +117,14 @@ impl Consumer {
                 .is_some_and(|(due_ms, _)| due_ms <= now_ms)
     }
 
-    /// Returns whether an isolated job waits for its next delivery.
+    /// Returns whether a job is waiting for a worker that has no other job, so that it can run in isolation.
     pub fn has_isolated(&self) -> bool {
         !self.pending().schedule_for(WaitReason::Alone).is_empty()
     }
 
-    /// Returns whether a waiting pull must commit a request just to announce itself to the group. True if members hold
-    /// jobs and the group has seen no recent pull. If one of those members hangs, the group can then redeliver the
-    /// member's jobs to the pulling worker.
+    /// Returns whether a waiting pull must commit a request just to tell the group that its worker exists. If a member
+    /// hangs, the group can then give that member's jobs to the pulling worker. This is needed if members hold jobs and
+    /// the group has seen no recent pull.
     pub fn must_announce_pull(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.attempt_deadline_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -189,7 +192,8 @@ impl Consumer {
             lag -= below_start
                 .filter(|(_, pending)| pending.copy.is_none() && pending.place != PendingPlace::Parked)
                 .count() as u64;
-            // As in earlier releases, `outstanding` includes the acknowledged records after the oldest pending record.
+            // For compatibility with earlier releases, `outstanding` counts all delivered records from the oldest
+            // pending one on, even those that are already acknowledged.
             if self.definition.filters.is_empty() && !self.pending().needs_dead_letters() {
                 let delivered = first_open.map_or(0, |first| {
                     source.topic.count(first..self.backlog.stored_position())

@@ -1,4 +1,4 @@
-//! Tests the statistics for each job name, and the other data that must remain after the cards of jobs are removed.
+//! Tests the statistics for each job name, and the other data that must outlive the stored state of individual jobs.
 
 use wiber_protocol::{
     job::{Bucket, HEADER_JOB_NAME},

@@ -28,8 +28,8 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
     admins[0].add_stream("S", json!({}));
     admins[0].add_consumer("S", "c", json!({ "deliver_subject": "out" }));
     // Unsubscribe the readers one by one, and check each time that the remaining readers still receive all messages.
-    // The test does not know which node delivers. With this loop, that node's own reader either leaves while others
-    // remain, or is the last one left.
+    // The test does not know which node delivers the messages. Going through all readers ensures that the reader on
+    // that node also leaves at some point.
     while !readers.is_empty() {
         for number in 0..20 {
             admins[1].request("S", "", &number.to_string());

@@ -20,9 +20,13 @@ impl AwaitedResult {
             .with_serial(self.offset.map(serial_at))
     }
 
-    /// Waits for a node's notification that the job has ended. Returns `None` if there will be no notification: the
-    /// group is not the queue's `workers`, the log format is below 5, the job is unknown, or the user has the right to
-    /// read only the results.
+    /// Waits for a node's notification that the job has ended.
+    ///
+    /// Returns `None` if no notification will come, which happens in four cases:
+    /// - The group is not the queue's `workers` group.
+    /// - The log format is below 5.
+    /// - The job is unknown.
+    /// - The user's rights cover only the results, not the job.
     pub(super) async fn await_pushed_end(&self) -> Option<JobRecord> {
         if self.group.get().is_some_and(|group| group != QUEUE_GROUP) {
             return None;
@@ -35,9 +39,10 @@ impl AwaitedResult {
             .ok()?
     }
 
-    /// For a wait without an offset: waits until the job ends, and then reads its result. This finds a result that is
-    /// stored with the job itself, which a subscription would miss. Returns `None` if there is no result. The wait then
-    /// continues, because another job can reuse the id.
+    /// Waits until the job ends, and then reads its result. Used only if the job's offset is unknown. Unlike a
+    /// subscription, this also finds a result that is stored with the job itself.
+    ///
+    /// Returns `None` if there is no result. The caller then keeps waiting, because another job can reuse the id.
     pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {
         if self.offset.is_some() {
             return None;
@@ -46,8 +51,8 @@ impl AwaitedResult {
         self.read().await.map(|(stored, _)| stored).transpose()
     }
 
-    /// Returns the result of a job that has ended. Reading `results.<queue>` finds the result even if it is stored with
-    /// the job itself.
+    /// Returns the result of a job that has ended. One read of `results.<queue>` is enough, because that read also
+    /// finds a result that is stored with the job instead of in that topic.
     pub(super) async fn result_of_ended_job(&self, ended: JobRecord) -> Result<RecordDetails, ResultError> {
         let (stored, next_offset) = self.read().await?;
         match (stored, ended.state) {

@@ -26,16 +26,17 @@ const CLOCK_SLACK_US: u64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct Shop {
-    /// The sequence of each subject and body.
+    /// The sequence number of each stored message, by `(subject, body)`.
     stored: BTreeMap<(String, String), u64>,
     acknowledged: Vec<((String, String), u64)>,
-    /// The subject and the body of the orders without a bill, by sequence.
+    /// The orders that have no bill yet, as `(subject, body)` by sequence number.
     unbilled: BTreeMap<u64, (String, String)>,
     given_up: BTreeSet<u64>,
     /// The subject and the body of the markers and scheduled messages that must still come.
     owed: BTreeSet<(String, String)>,
 
-    /// The earliest and the latest end of each session in the world's time, by sequence.
+    /// The earliest and the latest simulated time at which each session is allowed to expire, by its sequence number in
+    /// the stream.
     sessions: BTreeMap<u64, (u64, u64)>,
     /// A lower bound for the current simulated time, derived from the records in the log.
     known_us: u64,
@@ -193,7 +194,8 @@ impl Oracle {
             .push(((subject.to_owned(), body.to_owned()), sequence));
     }
 
-    /// Returns something that the shop must still do before the simulation ends.
+    /// Describes one thing that the simulated shop still has to do before the simulation ends. Returns `None` if
+    /// nothing is left.
     pub(crate) fn unfinished_shop_work(&self) -> Option<String> {
         let inner = self.0.lock();
         let (shop, orders) = (&inner.shop, inner.reference.topics.get(ORDERS)?);

@@ -48,7 +48,8 @@ impl RestoredJobs {
         &self.jobs
     }
 
-    /// Encodes the locks and jobs as one or more pieces, which [`Self::add`] decodes. A piece holds up to `most` items.
+    /// Encodes the locks and jobs as one or more pieces, which [`Self::add`] decodes. The parameter `most` is the
+    /// maximum number of items in a piece.
     pub(crate) fn encode_pieces(&self, most: usize) -> impl Iterator<Item = Bytes> {
         let (mut locks, mut jobs) = (self.locks.iter(), self.jobs.iter());
         (0..=(self.locks.len() + self.jobs.len()) / most).map(move |_| {
@@ -92,8 +93,8 @@ impl RestoredJobs {
         Ok(())
     }
 
-    /// Adds a job, and enters it in the lock of its key. Returns `None` if the job is at a worker, or conflicts with
-    /// the jobs and locks received so far.
+    /// Adds a job. If it has a key, the job either takes that key's lock or joins the queue for it. Returns `None` if
+    /// the job is at a worker, or conflicts with the jobs and locks received so far.
     fn add_job(&mut self, offset: u64, job: PendingJob) -> Option<()> {
         (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
         match (&job.key, job.place) {
@@ -139,7 +140,8 @@ impl Wire for RestoredJobs {
 }
 
 impl Backlog {
-    /// Moves the key locks out of this backlog, and bundles them with the group's pending `jobs` for the transfer.
+    /// Bundles the group's pending `jobs` with its key locks, so that they can be restored elsewhere. Takes the locks
+    /// out of this backlog.
     pub(crate) fn export_jobs_for_restore(&mut self, jobs: PendingJobs) -> RestoredJobs {
         RestoredJobs {
             max_attempts: self.definition.max_deliveries(),
@@ -148,9 +150,10 @@ impl Backlog {
         }
     }
 
-    /// Installs the key locks from `arrived` in this backlog, and returns the pending jobs from `arrived`. The inverse
-    /// of [`Self::export_jobs_for_restore`]. Returns `None` if the jobs do not fit this group, for example because its
-    /// attempt limit or its lanes differ.
+    /// The inverse of [`Self::export_jobs_for_restore`]: installs the key locks from `arrived` in this backlog, and
+    /// returns the pending jobs.
+    ///
+    /// Returns `None` if the jobs do not fit this group, for example because its attempt limit or its lanes differ.
     pub(crate) fn import_restored_jobs(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
         let fits = arrived.max_attempts == self.definition.max_deliveries()
             && self.out_of_turn.is_empty()

@@ -34,7 +34,7 @@ use crate::{
 /// The ids of the main job and of its first child.
 const MAIN_JOB_ID: &str = "main";
 const CHILD_JOB_ID: &str = "child";
-/// The key of all jobs, and their unique name.
+/// Used both as the key and as the unique name of the test's jobs.
 const KEY_AND_UNIQUE_NAME: &str = "k";
 
 struct FeaturePairRun {
@@ -185,7 +185,7 @@ impl FeaturePairRun {
         self.enqueue_competing_jobs(feature, "early").await;
     }
 
-    /// Enqueues the jobs that `feature` must drop, replace, sort or hold back.
+    /// Enqueues extra jobs for `feature` to act on, by dropping, replacing, sorting or holding them back.
     async fn enqueue_competing_jobs(&self, feature: Feature, round: &str) {
         let [one, other] = ["a", "b"].map(|letter| format!("{round}-{feature:?}-{letter}"));
         let plain = |id: &str| NewJob::new(id.to_owned()).id(id).key(KEY_AND_UNIQUE_NAME);
@@ -199,7 +199,8 @@ impl FeaturePairRun {
         self.enqueue(jobs).await;
     }
 
-    /// Wakes the main job if the first feature put it to sleep. Retries the job if that feature made it dead.
+    /// Gets the main job's handler running again if the first feature stopped it: signals the job if it is asleep, and
+    /// retries it if it is dead.
     async fn let_handler_run(&self) {
         if self.pair == [Feature::HeldKeys, Feature::Signal] {
             self.program.signal_flow(self.queue, MAIN_JOB_ID.to_owned()).await;
@@ -231,8 +232,8 @@ impl FeaturePairRun {
             AwaitedInput::Nothing => {}
             AwaitedInput::Signal => program.signal_flow(self.queue, id).await,
             AwaitedInput::Operator => {
-                // The cluster skips the retry if a second job has claimed this dead job's unique name. The second job
-                // in turn waits for the key that the dead job blocks. Cancel the dead job to end this deadlock.
+                // If the cluster skips the retry, there is a deadlock: a second job has taken the dead job's unique
+                // name, and is waiting for the key that the dead job blocks. Cancel the dead job to break it.
                 if program
                     .tolerate_flow_error(job.retry().await)
                     .is_some_and(|of| of.skipped > 0)
@@ -283,8 +284,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Returns whether the test is allowed to set `keep_per_key` on the queue. This requires a pair where only the main
-    /// job and its children share a key.
+    /// Returns whether the test can safely set `keep_per_key` on the queue. It can only if the tested features create
+    /// no other jobs with the key of the main job and its children.
     fn limits_versions(&self) -> bool {
         self.has(Feature::Join) && (self.has(Feature::Signal) || self.has(Feature::Timeout))
     }
@@ -302,9 +303,9 @@ impl FeaturePairRun {
         }
     }
 
-    /// Changes the queue's settings for `feature`. If the pair includes a join, sometimes turns order by key off again
-    /// afterwards. In log format 5, parent and child then wait for each other until the log switches to the next
-    /// format.
+    /// Changes the queue's settings for `feature`. If the other feature is a wait for child jobs, sometimes turns order
+    /// by key off again afterwards. In log format 5, this leaves parent and child waiting for each other until the log
+    /// switches to the next format.
     async fn configure(&self, feature: Feature) {
         let (program, mut changes) = (&self.program, GroupChanges::default());
         let is_older = program.oracle().log_format() < FLOWS_FORMAT;
