@@ -1,4 +1,5 @@
-//! The Messages page: a messenger for one person, or for two side by side, below the nodes and their kill buttons.
+//! The Messages page. It shows one person's chat window, or two people's side by side. Above them are the nodes, with
+//! buttons to kill them.
 
 mod address;
 mod feed;
@@ -59,7 +60,7 @@ pub fn MessagesPage() -> impl IntoView {
     .into_any()
 }
 
-/// Renders a seat: one person's messenger, or the form that asks for the person's name.
+/// Renders one person's side of the page: their chat window, or the form that asks for their name.
 fn seat(side: PersonParams) -> AnyView {
     let content = each_name(memo(move || vec![side.get("as")]), move |person| {
         if !person.is_empty() {

@@ -42,7 +42,7 @@ pub fn record(name: &str, offset: u64) -> String {
     format!("{}?offset={offset}", topic(name))
 }
 
-/// The board of a group. For a queue's group, this is the queue's URL.
+/// Returns the URL of a group's page. A queue's built-in group uses the page of the queue.
 pub fn group(topic_name: &str, name: &str) -> String {
     if name == QUEUE_GROUP {
         return queue(topic_name);

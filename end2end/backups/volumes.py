@@ -58,7 +58,7 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     start(2, "--rebuild")
     assert conversations(1, 0) == before
 
-    # Two nodes share a volume. In the second round, n0 has a restored backup of its own.
+    # Two nodes share a volume. The loop's second pass also restores the backup to the separate volume of n0.
     wipe(0, 1, 2)
     volumes[1] = volumes[2]
     for restored in volumes[1:2], volumes[:2]:

@@ -1,4 +1,4 @@
-// Tests the page of a Wiber that the script `run` in this folder has installed and started.
+// Tests the dashboard of an installed Wiber. The script `run` in this folder installs and starts it.
 import { expect, test } from '@playwright/test';
 import { Dashboard } from '../fixtures/dashboard.ts';
 

@@ -50,8 +50,8 @@ def write_bundle(platform: str, tag: str) -> None:
 
 @pytest.fixture(autouse=True)
 def stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Changes to an empty folder. Returns a folder at the front of `PATH`, so that scripts placed there replace the
-    machine's programs.
+    """Makes an empty folder the working directory. Returns a folder that comes first in `PATH`, so that scripts
+    placed there replace the machine's programs.
     """
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{Path(sys.executable).parent}", prepend=os.pathsep)

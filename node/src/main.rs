@@ -1,8 +1,7 @@
 //! `wiber-node`: one node of a Wiber cluster.
 
-/// Replaces glibc's allocator. It gives each thread an arena that never shrinks below its peak size. Snapshots are
-/// built on a different thread from time to time, so one arena after another would grow, and memory use would rise for
-/// hours.
+/// Replaces glibc's allocator, with which memory use would rise for hours. glibc gives each thread an arena that never
+/// shrinks. Snapshots are not always built on the same thread, so one arena after another would grow.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -58,8 +58,8 @@ pub(super) fn watch_for_deletions(context: Context) {
     });
 }
 
-/// Removes the messages below the topic's start offset from the transcript. If the request fails, the next change of
-/// the log triggers another check.
+/// Removes deleted messages from the conversation on the page. If a request fails, the check runs again when the log
+/// next changes.
 async fn drop_deleted_messages(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;

@@ -1,4 +1,5 @@
-//! The figure "What its members hold": each member's messages, by the time since their delivery.
+//! The figure "What its members hold". For each member of a group, it shows the unacknowledged messages by the time
+//! since their delivery.
 
 use leptos::prelude::*;
 use wiber_api::words::{count_with_noun, group_digits};

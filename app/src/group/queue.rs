@@ -1,6 +1,10 @@
-//! The extra parts of a queue's board, compared with a group's board: nine job states, lookup of jobs by id and name,
-//! and the settings that differ from the application's code. They are shown only if the cluster keeps the details of
-//! jobs.
+//! The parts that a queue's page has in addition to those of a group's page:
+//!
+//! - the nine job states;
+//! - the lookup of jobs by id and name;
+//! - the settings that differ from the application's code.
+//!
+//! They are shown only if the cluster keeps the details of jobs.
 
 mod address;
 mod list;

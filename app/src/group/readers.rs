@@ -194,7 +194,7 @@ fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     .into_any()
 }
 
-/// Returns the offset under a click on an element of the class `pickable`.
+/// Returns the topic offset at the point where the user clicked. The clicked element must have the class `pickable`.
 pub(super) fn clicked_offset(groups: Groups, event: &MouseEvent) -> u64 {
     let width = event_target::<Element>(event).client_width().max(1);
     groups

@@ -1,4 +1,5 @@
-//! The jobs of all queues that have become slow, each in one sentence. The gateway finds them (`wiber_api::slowdown`).
+//! Lists the kinds of jobs that have become slow, in all queues, with one sentence for each. The gateway detects them
+//! (`wiber_api::slowdown`).
 
 use leptos::prelude::*;
 use wiber_api::{

@@ -1,5 +1,5 @@
-//! The step line of the clock figure. Each clock has an interval that should contain the true time. The height of the
-//! line is the number of intervals that overlap at an offset.
+//! The stepped line in the figure of the clocks. Each clock gives an interval that should contain the true time. At
+//! each point, the line's height is the number of intervals that contain that point.
 //!
 //! The true time is most likely where most intervals overlap (Marzullo, "Maintaining the time in a distributed system",
 //! 1984).

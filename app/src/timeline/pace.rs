@@ -33,8 +33,10 @@ impl RateLimit {
     }
 }
 
-/// Returns a value that changes whenever new events require a redraw. Hidden events, such as heartbeats, change the
-/// value only once, when the first of them is more than `FINAL_REDRAW_DELAY_US` later than the last visible event.
+/// Returns a value that changes whenever the diagram must be redrawn.
+///
+/// Each new visible event changes it. Hidden events, such as heartbeats, change it just once: when one comes more than
+/// `FINAL_REDRAW_DELAY_US` after the last visible event.
 pub fn redraw_key(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
     let is_settled = arrived.back()?.corrected_us - last.corrected_us > FINAL_REDRAW_DELAY_US;

@@ -8,8 +8,8 @@ use leptos::{prelude::*, wasm_bindgen::JsCast as _};
 const INSTRUCTION_SELECTOR: &str = ".tour-step";
 const INVITATION_SELECTOR: &str = ".tour-invite a";
 
-/// Restores a lost focus when the tour opens or closes. Also runs when `is_done` changes, because finishing a scene
-/// hides the "skip" link.
+/// Gives the keyboard focus a new place if it is lost when the tour opens or closes. Does the same when `is_done`
+/// changes, because finishing a scene hides the "skip" link, which might have the focus.
 pub(super) fn keep_focus_in_tour(is_done: Memo<bool>) {
     Effect::new(move |_| {
         is_done.track();

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 
 use crate::reactive::{derived, memo};
 
-/// A text that updates the page only when it changes.
+/// Wraps `read` in a signal that updates the page only when the text changes.
 pub(crate) fn text(read: impl Fn() -> String + Send + Sync + 'static) -> Signal<String> {
     memo(read).into()
 }

@@ -25,8 +25,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the command prints what it is waiting for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// The command restarts the erasure if more than this many checks in one `REPORT_PERIOD` find an old log file on a node
-/// that has finished. A file that is merely being deleted disappears within fewer checks.
+/// How many checks in one `REPORT_PERIOD` may still find an old log file on a node that has finished erasing. If more
+/// checks find one, the command restarts the erasure. A few are tolerated, because deleting a file takes a moment.
 const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]
@@ -114,7 +114,8 @@ struct Cleaning<'a> {
     own: OwnCluster,
     /// The log index before which all entries must be erased.
     index: Option<u64>,
-    /// Whether a node has finished but still has an old log file, because its disk was too full to start a new file.
+    /// Whether a node has finished erasing but still has an old log file, because its disk was too full to start a new
+    /// one.
     is_left_over: Cell<bool>,
 }
 

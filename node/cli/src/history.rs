@@ -95,8 +95,8 @@ fn deleted_records_warning(
     (wanted < start).then(|| format!("retention already deleted offsets {wanted} to {}", start - 1))
 }
 
-/// Converts `newest`, a read of the topic's newest records, into a forward read of the last `count` records below the
-/// offset `before`.
+/// Returns a read of the last `count` records before the offset `before`, oldest first. Finds where to start by paging
+/// backwards with the read `newest`.
 async fn ending_before(
     client: &Client,
     newest: Read,

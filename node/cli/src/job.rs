@@ -44,8 +44,8 @@ pub(crate) const EXIT_TEMPFAIL: i32 = 75;
 
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
-    /// Whether the stdout of every job is captured. If not, a job writes to the worker's stdout, unless its producer
-    /// has asked for a result.
+    /// Whether to capture the stdout of every job. If false, it is captured only for jobs whose producer asked for a
+    /// result. The other jobs write to the worker's stdout.
     keeps_stdout: bool,
     max_run: Duration,
     reaper: Reaper,
@@ -117,8 +117,10 @@ impl JobCommand {
         self.keeps_stdout || result_ttl_of(job).is_some()
     }
 
-    /// Runs the command for `job`. Returns the command's stdout if stdout is captured. Output that is too large for any
-    /// cluster is truncated to the size limit plus one byte, so that it still counts as too large.
+    /// Runs the command for `job`, and returns its stdout if that is captured.
+    ///
+    /// Output that is too large to store is truncated to one byte more than the limit, so that it is still recognised
+    /// as too large.
     pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
         let body = job
             .body()
@@ -195,7 +197,7 @@ impl JobCommand {
     }
 
     fn command(&self, job: &RecordDetails) -> Command {
-        // Replace NUL characters, because a command cannot start with a NUL in an environment variable.
+        // Replace NUL characters, because starting a command fails if an environment variable contains one.
         let value = |text: &str| text.replace('\0', "\u{fffd}");
         let mut command = Command::new(&self.words[0]);
         command

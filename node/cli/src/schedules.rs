@@ -1,4 +1,4 @@
-//! `wiber schedules`: lists the schedules, or declares, steers or deletes one.
+//! `wiber schedules`: lists the schedules, or creates, controls or deletes one.
 
 use anyhow::anyhow;
 use clap::{ArgGroup, Args, Subcommand};
@@ -290,8 +290,8 @@ impl ScheduleName {
         Ok((schedules, name))
     }
 
-    /// Returns the error for a name that is missing from the list of all schedules: `NoSuchSchedule`, or the advice to
-    /// pass `--queue` if several queues have a schedule with this name.
+    /// Returns the error for a schedule name that was not found. If several queues have a schedule of this name, the
+    /// error advises passing `--queue`. Otherwise it is `NoSuchSchedule`.
     async fn not_found(&self, client: &Client) -> Result<ScheduleError, ScheduleError> {
         let (name, all) = (&self.name, client.schedules().await?);
         let shared = all.iter().find(|of| of.name == format!("{}/{name}", of.topic));

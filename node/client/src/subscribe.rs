@@ -105,8 +105,8 @@ impl Subscribe {
     /// Delivers only the records with this key, including tombstones. Needs a single topic. With [`Self::table`], the
     /// subscription begins with the key's current value.
     ///
-    /// Records with other keys cost the subscription nothing. After a lost connection, [`SubscriptionEvent::Skipped`]
-    /// reports deleted records even if none of them had this key.
+    /// Records with other keys do not slow the subscription down. But if some are deleted while the connection is lost,
+    /// [`SubscriptionEvent::Skipped`] reports them too.
     #[must_use]
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.keys = Some(Ok(Keys::One(key.into())));
@@ -131,8 +131,11 @@ impl Subscribe {
         self
     }
 
-    /// Checks the subscription, and returns its topics, keys and start. Returns `None` for a table or an ordered
-    /// subscription, because they do not deliver the same records as other subscriptions.
+    /// Validates the subscription, and returns its topics, keys and start, so that it can share a stream of records
+    /// with other subscriptions.
+    ///
+    /// Returns `None` for a table or an ordered subscription. These cannot share, because they deliver a different
+    /// sequence of records.
     #[doc(hidden)]
     pub fn shareable(&self) -> Result<Option<(Pattern, Option<Keys>, SubscribeStart)>, LineError> {
         let (pattern, keys) = self.parse()?;
@@ -188,8 +191,8 @@ pub enum SubscriptionEvent {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
         /// subscription had no position yet, or after a [`Restart`].
         from: Option<u64>,
-        /// The subscription continues at this position, after the gap. A pattern subscription can still deliver some
-        /// older records first, because a topic with its own settings can keep records beyond the cluster's retention.
+        /// The position after the gap, where the subscription continues. A pattern subscription might first deliver
+        /// some older records, from topics that keep their records longer than the cluster's default.
         to: u64,
     },
     /// The connection was lost or could not be opened, or another node has newer records. The subscription reconnects by
@@ -276,7 +279,8 @@ impl Subscription {
         }
     }
 
-    /// Like [`Self::next`], with the keys of the records and the end of the table.
+    /// Like [`Self::next`], but also reports each record's key, and when the table's current values have all been
+    /// delivered.
     pub async fn next_detailed(&mut self) -> Detailed<SubscriptionEvent> {
         match self.events.recv().await {
             Some((event, restart, _)) => {

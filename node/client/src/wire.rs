@@ -33,7 +33,7 @@ pub(crate) const SHARED_KEEPALIVE_FACTOR: u32 = 15;
 
 /// A connection that receives lines, sends commands, and detects a dead node.
 pub(crate) struct Wire {
-    /// The cluster of the node, if it names one.
+    /// The id of the node's cluster, if the node has reported one.
     pub(crate) cluster: Option<ClusterId>,
     /// See [`OpenedConnection::name`].
     pub(crate) name: Option<ConnectionName>,
@@ -98,8 +98,10 @@ impl Wire {
         })
     }
 
-    /// Asks when `topic` was created (`ORIGIN`), before any other command. Returns `None` if the node is too old for
-    /// this request, or if the user lacks the right to the topic. In the second case, the next command is refused, too.
+    /// Asks when `topic` was created (`ORIGIN`). Call it before sending any other command.
+    ///
+    /// Returns `None` if the node is too old for this request, or if the user may not access the topic. Without access,
+    /// the next command will be refused too.
     pub(crate) async fn origin(&mut self, topic: &str) -> Result<Option<OriginLine>, ConnectionError> {
         if self.cluster.is_none() {
             return Ok(None);
@@ -155,13 +157,14 @@ impl Wire {
         Ok(())
     }
 
-    /// Returns whether a line or an answer has partly arrived. The rest may be waiting for the meter to grant memory.
+    /// Returns whether a line or an answer has partly arrived. The rest might be unread because the client's memory
+    /// limit has no room for it yet.
     pub(crate) fn is_receiving(&mut self) -> bool {
         let intake = self.intake.as_ref();
         intake.is_some_and(|intake| intake.unfinished_bytes(self.splitter.buffer()) > 0)
     }
 
-    /// Waits until the meter allows another line. Cancel safe.
+    /// Waits until the client's memory limit allows reading another line. Cancel safe.
     async fn await_meter(&mut self) -> Result<(), ConnectionError> {
         let meter = (self.intake.as_ref()).and_then(|intake| intake.pacing_meter(self.splitter.buffer()));
         let Some(pause) = meter.as_ref().and_then(|meter| meter.pause()) else {

@@ -1,4 +1,4 @@
-//! The documents about queues, and about the states of a group's jobs (`docs/work.md`).
+//! The JSON types that describe queues and the states of a group's jobs (`docs/work.md`).
 
 mod code;
 
@@ -14,8 +14,8 @@ use crate::{
 
 /// The name of the consumer group that every queue has.
 pub const QUEUE_GROUP: &str = "workers";
-/// The warning shown to an operator who rewinds a queue's position. Ended jobs then run again without their unique
-/// names, because the cluster forgets a job's unique name when the job ends.
+/// The warning for an operator who rewinds a queue. A job's unique name normally prevents duplicates, but the cluster
+/// forgets the name when the job ends. So ended jobs run again without that protection.
 pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
 /// The prefix of results topics. The results of the jobs in the topic `t` are stored in `results.t`.
 pub const RESULTS_PREFIX: &str = "results.";
@@ -32,8 +32,8 @@ pub const MAX_LISTED_JOBS: u64 = 1_000;
 pub const MAX_NAMED_JOBS: usize = 10_000;
 /// Maximum length of [`JobQuery::find`], in bytes.
 pub const MAX_FIND_BYTES: usize = 256;
-/// Maximum number of cancelled jobs in a group's backlog. The group must remember each of them until its position
-/// passes the job.
+/// Maximum number of jobs that can be cancelled before a group has reached them. The group must remember each of them
+/// until it gets there.
 pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 
 /// The state of a job. Each record that a group selects is in exactly one state.
@@ -41,18 +41,18 @@ pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// The job has had no attempt yet, or was redriven.
+    /// The job has had no attempt yet, or was requeued from the dead letters.
     #[default]
     Waiting,
     Running,
     /// The job has failed or was deferred, and waits for its next attempt.
     Retrying,
-    /// The job has a dead letter that is neither redriven nor dropped.
+    /// The job was moved to the dead-letter topic, and has not been retried or dropped since.
     Dead,
     Done,
-    /// The job was cancelled, purged, replaced under its key, or dropped as a dead letter.
+    /// The job was cancelled, purged, replaced by a newer message with the same key, or dropped from the dead letters.
     Cancelled,
-    /// A limit, a time to live or the cluster's retention has deleted the job before it ended.
+    /// The job was deleted before it ended, because of a limit, its time to live, or the cluster's retention.
     Lost,
 }
 
@@ -124,9 +124,10 @@ pub struct JobQuery {
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
     pub after: u64,
-    /// If set, lists the dead jobs in the order of their dead letters, starting after this offset of the dead-letter
-    /// topic. `state` and `after` are then ignored. This listing also finds dead jobs from before log format 4. For the
-    /// next page, pass [`JobList::next_after`].
+    /// If set, lists only dead jobs, in their order in the dead-letter topic, starting after this offset of that topic.
+    /// For the next page, pass [`JobList::next_after`].
+    ///
+    /// `state` and `after` are then ignored. This listing also finds jobs that died before log format 4.
     pub after_letter: Option<u64>,
     /// Only the jobs whose id, key, error or body contains this text, ignoring ASCII case. With this filter, a page can
     /// be short or empty even though more pages follow.
@@ -164,7 +165,7 @@ pub enum Whereabouts {
 pub struct JobList {
     /// The counts of all jobs, not only the listed ones.
     pub counts: JobCounts,
-    /// Done, cancelled and lost jobs are listed as far as the group remembers them.
+    /// The jobs. Done, cancelled and lost jobs are included only while the group still remembers them.
     pub jobs: Vec<ListedJob>,
     /// If more jobs may follow, the value of `after` for the next request.
     pub next_after: Option<u64>,
@@ -188,13 +189,14 @@ pub struct ListedJob {
     pub attempt: u64,
     /// The last error that a worker has reported.
     pub error: Option<String>,
-    /// The line of the error that names the cause. `error` may be truncated, so this line comes from the job's details.
-    /// Present only if it names the cause better than `error` does.
+    /// The line of the job's full error text that names the cause. Present only if it names the cause better than
+    /// `error`, which can be truncated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
     pub next_attempt_ms: Option<i64>,
-    /// For a running job, its worker: the member's address if known, or else the member's node, or `pull`.
+    /// The worker of a running job: its address if known, or else the node that it is connected to. The text `pull`
+    /// means that the worker pulled the job.
     pub worker: Option<String>,
     /// For a dead job, the offset of its dead letter.
     pub dead_offset: Option<u64>,
@@ -211,7 +213,8 @@ pub struct ListedJob {
     /// The job's own limit of attempts, if it has one in place of the queue's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u64>,
-    /// Whether a job that is listed as retrying has not failed, but sleeps in a wait or a join.
+    /// True if the job is listed as retrying only because it is asleep, for example while it waits for its child jobs.
+    /// It has not failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sleeping: bool,
 }
@@ -242,9 +245,9 @@ pub enum DeferScope {
     /// Only the deferred job itself.
     #[default]
     Job,
-    /// All jobs of the group that do not run yet.
+    /// All of the group's jobs that have not started yet.
     Group,
-    /// The jobs in the same lane. In a group without lanes, this means all jobs.
+    /// The jobs in the same lane (sub-queue). In a group without lanes, this means all jobs.
     Lane,
 }
 
@@ -263,7 +266,7 @@ pub struct Queue {
     pub counts: JobCounts,
     /// The number of delayed jobs.
     pub scheduled: u64,
-    /// The number of connected workers. Recent pulls count as one.
+    /// The number of connected workers. All workers that have recently pulled jobs count as one together.
     pub workers: u64,
     /// The retention mode of the queue's topic. Done jobs are deleted only if this is `done`.
     pub retention: Retention,
@@ -273,17 +276,19 @@ pub struct Queue {
     /// Whether this declaration has created the queue.
     #[serde(default)]
     pub created: bool,
-    /// A notice for the user, present if the topic is older than the queue and keeps its done jobs, or if a deleted queue
-    /// of this name has left dead jobs.
+    /// A notice for the user. Present in two cases: the queue uses a topic that existed before it and that keeps done
+    /// jobs, or a deleted queue of the same name has left dead jobs behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
-    /// Present while a `defer` holds back the whole queue: until when, in milliseconds since the Unix epoch.
+    /// The time until which a `defer` holds back the whole queue, in milliseconds since the Unix epoch. Absent if the
+    /// queue is not held back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_until_ms: Option<i64>,
     /// How long ended jobs are really kept, in milliseconds. Present only while a limit or a full disk deletes them early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
-    /// How many of the jobs that are counted as retrying have not failed, but sleep in a wait or a join.
+    /// How many of the jobs counted as retrying have not failed, but are asleep, for example while they wait for their
+    /// child jobs.
     #[serde(default)]
     pub sleeping: u64,
     /// The number of jobs that were cancelled or replaced while they were delayed, from log format 5 on. They are not
@@ -310,14 +315,14 @@ impl Queue {
 #[non_exhaustive]
 pub struct QueueChanges {
     pub group: GroupChanges,
-    /// How long done jobs are kept. This setting changes only a topic that is new or has `retention: done`.
+    /// How long done jobs are kept. Ignored if the queue's topic already exists without `retention: done`.
     pub keep_done_ms: Option<u64>,
 }
 
 wire! { Compact: struct QueueChanges { group, keep_done_ms } }
 
-/// Returns the settings of a new queue's group. The state machine (`apply`) uses them, so they are part of log format
-/// 4.
+/// Returns the default settings for a new queue's group. Every node uses them when it applies the log, so they are a
+/// fixed part of log format 4.
 pub fn queue_defaults() -> GroupPolicy {
     GroupPolicy {
         max_deliveries: 10,

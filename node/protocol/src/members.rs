@@ -23,9 +23,11 @@ pub struct Members {
 pub struct MemberLine {
     #[serde(flatten)]
     pub member: MemberStatus,
-    /// Whether the member is reachable. If the answering node is the leader, this is true if it has had recent contact
-    /// with the member. If there is no leader, this is true if the answering node is connected to the member. It is
-    /// `null` if another node is the leader.
+    /// Whether the member is reachable. The meaning depends on who leads the cluster:
+    ///
+    /// - The answering node: true if it has had recent contact with the member.
+    /// - Another node: always `null`.
+    /// - Nobody: true if the answering node is connected to the member.
     #[serde(default)]
     pub alive: Option<bool>,
     /// The number of log entries that the member does not have yet. `null` if that is unknown.
@@ -70,9 +72,10 @@ pub enum Action {
     Replace,
 }
 
-/// A header of `POST /members`. The client sets it to the [`Members::membership_index`] that it has just read. If the
-/// membership has changed since then, the node answers 412. So a delayed copy of a request cannot take effect after its
-/// retry has succeeded.
+/// A header of `POST /members` that keeps a delayed copy of a request from taking effect after its retry has succeeded.
+///
+/// The client sets it to the [`Members::membership_index`] that it has just read. If the membership has changed since
+/// then, the node answers 412.
 pub const HEADER_SEEN_INDEX: &str = "wiber-membership-index";
 
 /// The body of `POST /members`.

@@ -67,9 +67,10 @@ def rate(rival: Rival, count: int) -> float:
 
 
 def family_rates(count: int) -> list[float]:
-    """Returns the rates of children and of plain jobs. In both cases, the worker also enqueues the jobs.
+    """Measures the jobs per second for child jobs, then for plain jobs. In both cases, a job on the worker enqueues
+    them.
 
-    The parent's time includes its second run, which lists the children again.
+    The time for child jobs includes the second run of their parent, which lists them again.
     """
     with working(typed, "--concurrency=64"):
         parent.enqueue(4).result(60)

@@ -1,4 +1,6 @@
-"""The outbox with each driver, and the relays of both languages. `trial_outbox.py` has the long trials."""
+"""Tests the outbox with each database driver, and its relay in both Python and TypeScript. The long-running tests
+are in `trial_outbox.py`.
+"""
 
 import asyncio
 import json
@@ -253,8 +255,8 @@ def test_a_promoted_standby_neither_doubles_nor_loses_a_job(node: Nodes, start: 
         for language, shop in shops.items():
             assert shop.status().waiting == 3
             shop.enqueue("new")
-            # The failover lost some rows, and the new row has reused the `seq` of one of them. The relay's position
-            # still lists that `seq`.
+            # The database failover lost some rows, and the new row has reused the `seq` number of a lost one. The
+            # relay's saved position still contains that number.
             assert shop.sql("select max(seq) <= 53 from wiber_outbox") == [(True,)]
             shop.relay(language)
             assert shop.drained() == ["comes back", *["lost commit"] * 50, "new"]

@@ -91,7 +91,7 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
         play()
         assert nodes.ask("FORMAT") == released_format
         play(nodes.switch_format)
-        # A library learns of the switch within five seconds.
+        # The client libraries notice the new log format within five seconds.
         time.sleep(6)
         (nodes.folder / "hold-16").unlink()
         play()

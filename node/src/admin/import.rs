@@ -49,9 +49,10 @@ async fn run_import_step(session: &Session, headers: &HeaderMap, body: Body) -> 
     })
 }
 
-/// Returns a session for one attempt of an import step. If the headers ask for it, names the session's connection, so
-/// that a later attempt can revoke it. Also revokes the earlier attempts that the headers list, so that they cannot
-/// take effect later.
+/// Returns a session for one attempt at an import step.
+///
+/// A retry must be able to revoke earlier attempts, so that they cannot take effect late. For that, the headers can
+/// give this attempt a name, and can list the earlier attempts to revoke.
 async fn session_for_attempt(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
     let text_of = |header| {
         headers

@@ -374,8 +374,8 @@ async fn the_number_of_listeners_is_limited_and_places_become_free_again() {
     assert_eq!(served.get("/events").await.0, 503);
     assert_eq!(served.get("/healthz").await.0, 200);
     drop(listeners);
-    // Change the status until a new listener is accepted. The node notices the closed connections only when it writes
-    // to them again.
+    // The node frees the places of the dropped listeners only when it next writes to them. So keep changing the status,
+    // which causes such writes, until a new listener is accepted.
     let mut events = served.events().await;
     while events.next().await.is_none() {
         served.node.change(|status| status.uptime_ms += 1);
@@ -481,7 +481,7 @@ async fn a_request_to_change_the_members_is_checked_before_anything_else() {
     assert!(code == 200 && answer.contains(r#""leader":null"#), "{answer}");
 }
 
-/// Guards against a change request that is repeated for ever when the leader's admin port does not answer.
+/// Regression test: a change request must not be retried for ever when the leader's admin port does not answer.
 #[tokio::test]
 async fn a_change_fails_if_the_leader_does_not_answer_on_its_admin_port() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,5 @@
-//! The monitoring port: the documents of `nats-server` that probes, autoscalers and exporters read.
+//! The monitoring port. It serves the same reports as `nats-server`, for health probes, autoscalers and metrics
+//! exporters.
 
 use std::{
     cmp::Reverse,

@@ -1,7 +1,8 @@
 //! A sorted map for up to millions of items, stored in densely filled pages. A clone of the map shares the pages, and a
 //! page is copied only when it changes.
 //!
-//! Sealing a segment clones every consumer that has changed. Shared pages keep those clones cheap in time and memory.
+//! Cheap clones matter because every changed consumer is cloned whenever the state closes an index segment in order to
+//! save it.
 
 use std::{
     cmp::Ordering,
@@ -35,9 +36,12 @@ type Page<K, V> = Arc<VecDeque<(K, V)>>;
 
 #[derive(Clone)]
 pub(crate) struct PagedMap<K, V> {
-    /// The pages, each as `(separator key, page)`. A page's separator is greater than every key in the earlier pages.
-    /// It is also at most the page's own first key, except in the first page. A page can be empty only if the map has
-    /// no other page.
+    /// The pages, each as `(separator key, page)`.
+    ///
+    /// A separator lies between two pages: every key in the earlier pages is less, and no key in its own page is. The
+    /// first page's separator does not follow this rule.
+    ///
+    /// A page can be empty only if it is the only page.
     pages: VecDeque<(K, Page<K, V>)>,
     len: usize,
 }

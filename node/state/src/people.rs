@@ -45,8 +45,8 @@ impl ConversationIndex {
         if old == new {
             return;
         }
-        // Each log entry allocates its own copy of the topic's name, so `topic` can be such a copy. To save memory,
-        // reuse the `Arc` that is already in the index. The map of topics shares that `Arc`.
+        // To save memory, reuse the name that is already in the index, which is shared with the map of topics. `topic`
+        // could be a separate copy, allocated for one log entry.
         let mut name = topic.clone();
         for person in participant_hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {
@@ -56,8 +56,11 @@ impl ConversationIndex {
         }
     }
 
-    /// Returns `(last log index, topic)` for each conversation that sorts after `after`. Another person's name can have the
-    /// same hash, so the caller must check the names.
+    /// Returns the conversations that `person` might be part of, as `(last log index, topic)`. The list is newest
+    /// first, and continues from `after`.
+    ///
+    /// People are indexed by a hash of their name. Two names can have the same hash, so the caller must check the
+    /// names.
     pub fn candidates(
         &self,
         person: &str,

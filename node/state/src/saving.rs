@@ -18,7 +18,8 @@ use crate::{
     topics::saving::put_topic,
 };
 
-/// An index segment is also sealed after this many changes, so that sealing takes only milliseconds.
+/// An index segment is closed (sealed) after this many changes at the latest, so that closing it takes only
+/// milliseconds.
 const CHANGES_PER_SEGMENT: usize = 32_768;
 /// Bytes reserved for the small parts of a snapshot, such as the checksum.
 const SLACK_BYTES: usize = 64;
@@ -26,8 +27,8 @@ const SLACK_BYTES: usize = 64;
 impl State {
     /// Restores the state from a snapshot and the saved index.
     ///
-    /// `segments` is the saved index, oldest segment first. It must cover every log entry from the cut up to the
-    /// snapshot's last entry.
+    /// `segments` is the saved index, oldest segment first. It must cover every entry from the start of the retained
+    /// log up to the snapshot's last entry.
     pub fn restore(
         limits: StateLimits,
         snapshot: Snapshot,
@@ -54,8 +55,7 @@ impl State {
         let format = checkpoint
             .format
             .map_or_else(Format::default, |(number, limits)| Format { number, limits });
-        // Log format 2 saves the consumers in the checkpoint instead of the deltas. In other formats, this list is
-        // empty.
+        // Only log format 2 saves the consumers in the checkpoint. In other formats, this list is empty.
         sum.consumers.replay(checkpoint.consumers);
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;

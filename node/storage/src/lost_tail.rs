@@ -1,4 +1,5 @@
-//! Records that recovery removed entries from the end of the log that might have been acknowledged.
+//! Remembers that recovery has removed entries from the end of the log, because those entries might already have been
+//! acknowledged.
 //!
 //! An invalid last frame is either a write that a crash interrupted, or a flushed entry that was damaged later. The two
 //! cases look the same in the files (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST
@@ -41,7 +42,7 @@ impl LostTail {
         })
     }
 
-    /// Encodes a loss. `None` is encoded as zeros.
+    /// Encodes which entries were lost from the end of the log. `None` is encoded as zeros.
     pub(crate) fn encode(lost: Option<Self>) -> [u8; Self::BYTES] {
         let words = lost.map_or([0; 4], |lost| [1, lost.from, lost.last.0, lost.last.1]);
         let mut out = [0; Self::BYTES];
@@ -74,9 +75,8 @@ pub(crate) fn last_frame(
     let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
         return Ok(None);
     };
-    // This frame is certainly the last one if two conditions hold: only zeros follow the frame, and the last 8 bytes of
-    // its entry are not all zero. If those bytes are zero too, the zeros could be damage that starts inside this frame
-    // and has also wiped out later frames.
+    // Only zeros may follow the last frame. But zeros could also be damage that has wiped out later frames. Such damage
+    // could start inside this frame, so also require that the last 8 bytes of its entry are not all zero.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -139,7 +139,7 @@ fn disable_copy_on_write(file: &File) {
     ioctl_getflags(file)
         // Clear the compression flag too, because btrfs refuses `NOCOW` for compressed files.
         .and_then(|flags| ioctl_setflags(file, (flags - IFlags::COMPRESSED) | IFlags::NOCOW))
-        // Ignore an error. Other file systems refuse the flag, and most of them overwrite in place anyway.
+        // Ignore an error. File systems other than btrfs refuse the flag, and most of them overwrite in place anyway.
         .unwrap_or_default();
 }
 

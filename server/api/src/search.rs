@@ -10,10 +10,10 @@ pub struct JobSearch {
     /// For each queue, the newest job whose id equals the search text. These jobs are returned at once, whatever their age,
     /// and are not repeated in `jobs`.
     pub exact: Vec<FoundJob>,
-    /// Newest first. Later steps find only older jobs.
+    /// The jobs found, newest first. Continuing the search finds only older jobs.
     pub jobs: Vec<FoundJob>,
-    /// The cursor that continues the search on this gateway. It is `null` only at the end, so a step can find no jobs and
-    /// still have a `next`.
+    /// The cursor for continuing the search, valid only on this gateway. `null` once the search is complete. An answer
+    /// without jobs can still have a cursor.
     pub next: Option<String>,
     /// The number of jobs that the search has looked at.
     pub looked: u64,

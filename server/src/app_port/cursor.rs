@@ -1,5 +1,5 @@
-//! Turns the events of a topic's shared reader into frames for one subscription. A cursor stops at any event that would
-//! invalidate the client's position.
+//! Turns the events of a topic into frames for one subscription. All subscriptions of the topic share one reader, and
+//! each has its own cursor. A cursor stops at any event that would make the client's position invalid.
 
 use std::{
     pin::Pin,
@@ -23,15 +23,15 @@ use super::{
 };
 use crate::feeds::{Encoding, Event};
 
-/// When the rate limit pauses a recovery, the pause is extended by this time, so that several records are then written
-/// at once.
+/// While a client catches up on missed records, each pause for the rate limit is extended by this time. Several records
+/// can then be written at once.
 const PAUSE_STEP: Duration = Duration::from_millis(5);
 
 /// Why a cursor delivers nothing more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopReason {
-    /// The topic has just received its first record, which changes its epoch. The client must learn the new epoch
-    /// before it saves an offset.
+    /// The topic has just received its first record. That changes its epoch, which identifies the topic that an offset
+    /// belongs to. So the client must learn the new epoch before it saves an offset.
     FirstRecord,
     /// Records were deleted before the client got them, or the topic or the cluster was replaced.
     Loss,
@@ -39,7 +39,7 @@ pub(super) enum StopReason {
 
 pub(super) struct Cursor {
     following: Following,
-    /// A pause that keeps a recovery within its user's rate limit.
+    /// A pause in sending the messages that the client has missed, so that the user's rate limit is kept.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -95,7 +95,7 @@ impl Cursor {
         })))
     }
 
-    /// Returns whether the reader has opened a newer topic of the same name, so that the client's epoch is outdated.
+    /// Returns whether the topic that the client was following has been replaced by a newer topic of the same name.
     fn is_replaced(&self) -> bool {
         let Following { reader, epoch, .. } = &self.following;
         epoch.origin.is_some()

@@ -50,7 +50,7 @@ struct Finding {
     /// Maximum number of jobs. The default is 50. An answer never has more than 200.
     #[schemars(with = "Option<u64>", range(min = 1))]
     limit: u64,
-    /// The `next` of the previous answer. `find` must stay the same.
+    /// To continue a search, the value of `next` from the previous answer. `find` must stay the same.
     next: Option<String>,
 }
 

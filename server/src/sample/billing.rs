@@ -1,6 +1,11 @@
-//! The queues of the sample traffic. An invoice job runs a step, sends its mails as child jobs, and sleeps until the invoice
-//! is paid. The first invoice is never paid. After a while, the mailer is replaced by a slow version. The third run of the
-//! mailer's schedule becomes a dead job.
+//! The job queues of the sample traffic. An invoice job runs a step, sends its mails as child jobs, and sleeps until
+//! the invoice is paid.
+//!
+//! Three things go wrong on purpose:
+//!
+//! - The first invoice is never paid.
+//! - After a while, the mail worker is replaced by a slow version.
+//! - The third scheduled mail job fails for good.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -45,8 +50,8 @@ pub(super) fn companion_topics(queue: &str) -> [String; 2] {
     ]
 }
 
-/// Creates the queues. Below log format 5, creates nothing and returns false, because storing a job's step would switch
-/// the cluster to that format.
+/// Creates the queues. If the cluster's log format is older than 5, creates nothing and returns false. The sample's
+/// jobs store steps, which would upgrade the cluster to that format.
 pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
     match client.job(INVOICES, "any").get().await {
         Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => return Ok(false),

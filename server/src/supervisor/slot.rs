@@ -66,7 +66,7 @@ pub(super) struct CurrentProcess {
 /// The state of a node's automatic restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Restarts {
-    /// The time of the last automatic start, and the pause before it.
+    /// When the node was last started automatically, and how long the gateway waited before that start.
     pub(super) last: Option<(tokio::time::Instant, std::time::Duration)>,
     pub(super) is_planned: bool,
 }

@@ -23,7 +23,8 @@ impl TraceScript {
         self.events.last_mut().unwrap()
     }
 
-    /// Adds the first `times.len()` of an RPC's four events, one event at each of the `times`.
+    /// Adds the events of one RPC, one at each of the `times`. A complete RPC has four: the request is sent and
+    /// received, then the response. With fewer times, the RPC stays incomplete.
     pub(super) fn rpc(&mut self, kind: RpcKind, [from, to]: [&str; 2], times: &[i64]) -> &mut [TraceEvent] {
         let first = self.events.len();
         let events = [

@@ -60,7 +60,7 @@ impl MemoryBudget {
         self.large_inputs.clone().acquire_many_owned(permits).await.ok()
     }
 
-    /// Returns a counter for the memory of a subscription's order buffer.
+    /// Returns a counter for the memory in which one subscription holds records back to put them in order.
     pub fn order_buffer_permit(&self) -> OrderPermit {
         self.orders.permit()
     }
@@ -72,7 +72,7 @@ impl Default for MemoryBudget {
     }
 }
 
-/// The total memory of the order buffers of all subscriptions.
+/// The total memory that all subscriptions use to hold records back until they can be delivered in order.
 pub struct OrderMemory {
     held_bytes: Arc<AtomicUsize>,
     max_bytes: usize,

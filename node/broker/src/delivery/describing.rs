@@ -130,8 +130,8 @@ impl Replica {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
-                // Use the error only if the job at this offset has the listed job's id. A dead letter can come from a
-                // deleted topic of the same name. In the current topic, its offset then belongs to a different job.
+                // Check the id, because the offset alone can point to the wrong job: a dead letter can come from an
+                // earlier, deleted topic of the same name.
                 view.errors
                     .last()?
                     .filter(|_| job.id.as_ref() == Some(&view.details.id))
@@ -168,8 +168,8 @@ impl Replica {
         }
     }
 
-    /// Lists dead jobs by reading one page of the dead-letter topic after the offset `after`. Skips letters that were
-    /// redriven or dropped.
+    /// Lists dead jobs by reading one page of the dead-letter topic, after the offset `after`. Skips the jobs that have
+    /// since been retried or dropped.
     pub(super) async fn dead_jobs(
         &self,
         key: &Key,

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 #[derive(Default)]
 pub(crate) struct DeliveryForecast {
     pub plan: DeliveryPlan,
-    /// The replicated clock that the plan assumes.
+    /// The time that the plan was made for, by the clock that the log replicates.
     pub now_ms: u64,
     /// How long until a job may become deliverable without a new log entry, for example because its backoff ends.
     pub due_in: Option<Duration>,
@@ -60,9 +60,9 @@ impl DeliveryForecast {
         mut changed: watch::Receiver<u64>,
         longest: Duration,
     ) {
-        // If the consumer is idle and has filters, wake only for matching keys and for the consumer's own requests,
-        // instead of for every change of the topic. But if `changed` has already fired, keep using it, because the
-        // narrower subscription would miss that change.
+        // An idle consumer with filters need not wake for every change of the topic. Switch to a narrower watch, which
+        // fires only for matching keys and for the consumer's own requests. Do not switch if `changed` has already
+        // fired, because the new watch would miss that change.
         let narrow = (self.idle.as_ref()).map(|definition| replica.watch_subjects(key, &definition.filters));
         if let Some(narrow) = &narrow
             && matches!(changed.has_changed(), Ok(false))

@@ -1,9 +1,10 @@
-//! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and costs no commit. It sleeps until
-//! an applied log entry wakes it.
+//! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and writes nothing to the log. It
+//! sleeps until an applied log entry wakes it.
 //!
-//! If this node lags behind the leader, its view of a job can be outdated. For example, the job could have been
-//! enqueued or retried since, or its id reused. So before it answers, the node *confirms* that it has caught up with
-//! the leader. The exception is a done job whose serial is known: that result is final, so the node answers at once.
+//! Before it answers, the node *confirms* that it has caught up with the leader. Otherwise its view could be outdated:
+//! the job might have been enqueued or retried since, or its id reused.
+//!
+//! A done job needs no confirmation if the client named it by its unique serial number, because that result is final.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,8 +62,8 @@ pub(crate) struct JobWait {
     /// The id of the queue's group, saved when this wait found the job unfinished. If the group later has a different
     /// id, the queue was deleted in between.
     group: Option<u64>,
-    /// The id of the queue's group when `confirm_waits` searched for the job. If the id changes, the search must be
-    /// repeated.
+    /// The id that the queue's consumer group had when `confirm_waits` searched for the job. If the id has changed
+    /// since, the search must be repeated.
     searched_group: Option<u64>,
     signal: Option<WakeupHash>,
 }

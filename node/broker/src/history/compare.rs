@@ -7,13 +7,15 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-/// The value of [`Mark::from`] in a mark that has no hash. This occurs for a deleted entry if the node remembers only
-/// the entry's term.
+/// The value of [`Mark::from`] if the log's fingerprint at an entry has no hash. That happens if the entry was deleted
+/// and the node remembers only its term.
 pub(crate) const NO_HASH: u64 = u64::MAX;
 
-/// Compares this node's mark with a peer's mark. Returns `None` if they cannot be compared. If both running hashes
-/// start at the same entry, `Some(true)` proves that the logs agree up to the mark. Otherwise it proves only that the
-/// marked entry is the same.
+/// Compares this node's log with a peer's, using a fingerprint (`Mark`) of each at the same entry. Returns `None` if
+/// the fingerprints cannot be compared.
+///
+/// If both running hashes start at the same entry, `Some(true)` proves that the logs agree up to this point. Otherwise
+/// it proves only that this one entry is the same.
 pub(crate) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
     if (own.index, own.term) != (theirs.log_id.index, theirs.log_id.term) {
         return (own.index == theirs.log_id.index).then_some(false);
@@ -46,9 +48,11 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
     }
 }
 
-/// Returns the log indexes `last`, `last - 1`, `last - 2`, `last - 4` and so on. If the running hashes of two logs
-/// start at different entries, the logs are compared at these indexes instead. One index would not be enough: an entry
-/// without records can be identical in two logs that have diverged.
+/// Returns the log indexes `last`, `last - 1`, `last - 2`, `last - 4` and so on.
+///
+/// Two logs are normally compared by their running hashes. If those hashes start at different entries, the entries at
+/// these indexes are compared instead. One index would not be enough, because an entry without records can be identical
+/// in two logs that have diverged.
 pub(crate) fn sample_indexes(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances

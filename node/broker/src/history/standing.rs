@@ -10,12 +10,11 @@ use super::{Comparison, LogAgreement};
 /// Whether the majority agrees with this node when the members' committed logs conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MajorityVerdict {
-    /// No voter's committed log is known to differ from this node's.
+    /// As far as this node knows, no voter has committed a different log.
     Undisputed,
     /// Some voters have a different committed log, but a majority agrees with this node.
     Supported(Conflict),
-    /// The voters that have a different committed log are so many that this node and the remaining voters cannot form a
-    /// majority.
+    /// So many voters have a different committed log that this node cannot form a majority with the rest.
     Outvoted(Conflict),
     /// It is not known yet which of the conflicting logs a majority has.
     Undecided(Conflict),

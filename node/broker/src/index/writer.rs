@@ -80,8 +80,8 @@ impl IndexWriter {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
                 }
-                // Pause before the retry. End the pause early if a cut moves to the front of the queue, because a cut
-                // frees disk space.
+                // Pause before the retry. End the pause early if the next job is now to cut the log, because that frees
+                // disk space.
                 let has_new_cut = async {
                     while matches!(job, IndexFileJob::Cut { .. })
                         || !matches!(self.state.read().index.jobs().1, Some(IndexFileJob::Cut { .. }))
@@ -106,8 +106,8 @@ impl IndexWriter {
             self.cut.send_replace(Some(*at));
         }
         self.state.write().index.job_done(job);
-        // Resume writes only after a segment was saved, which proves that the disk has free space again. A successful
-        // cut proves nothing, because it writes into reserved space.
+        // Resume writes only after a segment was saved, which proves that the disk has free space again. Cutting the
+        // log proves nothing, because it writes into space that was reserved earlier.
         if matches!(job, IndexFileJob::Save(_)) {
             self.resume_writes();
         }
@@ -123,8 +123,8 @@ impl IndexWriter {
     async fn write(&self, job: IndexFileJob) -> io::Result<()> {
         let index = self.index.clone();
         let write = move || match &job {
-            // Do not save a segment on a full disk. The segment would use up the space that cleaning frees, and that
-            // space must first refill the log's reserve.
+            // Do not save a segment on a full disk. The log needs the space that cleaning frees, to refill its reserve,
+            // and the segment would use that space up.
             IndexFileJob::Save(segment) if !index.log().has_disk_space() => {
                 index.record_checkpoint_size(segment);
                 Err(io::ErrorKind::StorageFull.into())
@@ -145,8 +145,8 @@ async fn maintain_reservation(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
-        // Do not try to reserve more while the disk is full. Any free space must refill the log's reserve first. Also,
-        // a failed attempt would briefly release the existing reservation.
+        // Do not try to reserve more while the disk is full. The log needs any freed space first, to refill its own
+        // reserve. Also, a failed attempt would briefly release the space already reserved here.
         while !index.log().has_disk_space() {
             tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
         }

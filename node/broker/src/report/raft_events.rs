@@ -13,9 +13,10 @@ use crate::{
     report::status::StatusBoard,
 };
 
-/// After a change of leadership, the task reacts to every change of the Raft state for up to this long, so that the
-/// election's events are timed exactly. It stops doing so earlier once a leader is known and this node's log is
-/// committed. At all other times, the task polls the state once per [`BEAT_INTERVAL`].
+/// How long the task watches closely after a change of leadership, so that it can time the election's events exactly.
+///
+/// During this time it reacts to every change of the Raft state, instead of polling once per [`BEAT_INTERVAL`]. It
+/// returns to polling early once a leader is known and this node's log is committed.
 const CLOSE_WATCH_DURATION: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.

@@ -193,13 +193,13 @@ impl Controls {
         Ok(self.0.broker.serving_replica()?.cancel_erasure().await?)
     }
 
-    /// If an erasure is running, returns the log index that it will delete the log up to. Otherwise returns the index
-    /// of the last cut (the last deletion of the log's start).
+    /// Returns the log index up to which the running erasure will delete the log. If none is running, returns the index
+    /// up to which the log was last deleted.
     pub fn erasure_end_index(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
-    /// Returns a log index. This node's files contain no more data from the entries before that index.
+    /// Returns the log index before which the data of all entries has been erased from this node's files.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erased_before().await?)
     }

@@ -28,8 +28,9 @@ use crate::{broker::Route, replica::Replica, rights::SubjectUse, write::PublishR
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// Returns the replica after a strong read. If `queue` is given, fails unless the log format is at least 5. Such a
-    /// request never switches the format.
+    /// Returns the replica once it has caught up with the leader.
+    ///
+    /// The schedules of a `queue` need log format 5. With an older format, this fails instead of upgrading the format.
     async fn replica_for_schedules(&self, queue: Option<&str>) -> Result<Arc<Replica>, ScheduleError> {
         let replica = self.strong_replica().await?;
         let format = &replica.log_format;

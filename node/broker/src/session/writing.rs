@@ -83,8 +83,8 @@ pub struct Message {
 pub struct Finish {
     key: Key,
     receipt: Receipt,
-    /// The receipt as text. Messages of this finish that lack an id get the id `<text>.<number>`. So if the worker
-    /// repeats the finish, its messages get the same ids again.
+    /// The receipt as text. A message that is published with this acknowledgement and has no id gets the id
+    /// `<text>.<number>`. So if the worker repeats the request, its messages get the same ids again.
     text: String,
     pub result: Option<JobResult>,
 }
@@ -101,9 +101,10 @@ pub struct Writer {
     bytes: usize,
     /// The time at which the first record was added. All records of the submission get this publish time.
     moment: Option<Moment>,
-    /// Whether each request must be submitted separately. Set if the disks were full when the first record was added. A
-    /// full disk may accept an acknowledgement but refuse a publish. The leader refuses a submission as a whole, so in
-    /// a shared submission the acknowledgement would fail along with the publish.
+    /// Whether each request must be submitted on its own. Set if the disks were full when the first record was added.
+    ///
+    /// With full disks, the leader can accept an acknowledgement but refuse a publish. If the two were submitted
+    /// together, it would refuse both.
     goes_alone: bool,
 }
 
@@ -189,7 +190,8 @@ impl Writer {
         })
     }
 
-    /// Checks the acknowledgement of a job, for [`Self::publish_all`].
+    /// Checks that the client may acknowledge a job, and parses the job's receipt `text`. Pass the result to
+    /// [`Self::publish_all`].
     pub async fn check_finish(&mut self, group: (&str, &str), text: String) -> Result<Finish, WriteError> {
         let (key, receipt) = self.authorize_and_parse_receipt(group, &text).await?;
         Ok(Finish {
@@ -226,7 +228,7 @@ impl Writer {
         }
     }
 
-    /// Adds a line of text, without headers or options.
+    /// Adds a plain text message, without headers or options, to the pending writes.
     pub async fn publish_text(
         &mut self,
         topic: &str,

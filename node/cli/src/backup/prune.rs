@@ -12,8 +12,8 @@ use super::{PAUSE, store::Store, troubles::RecurringErrorReporter};
 const MAX_ROUND_DURATION: Duration = Duration::from_secs(2);
 /// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// At most this many files are remembered for a retry after their deletion was refused. Further files are forgotten,
-/// and the next start finds them again.
+/// How many files that could not be deleted are remembered for a retry. Any further files are found again when the node
+/// next starts.
 const MAX_REFUSED: usize = 500_000;
 
 pub(super) struct Pruner {

@@ -1,9 +1,9 @@
-//! Checks that the store still has all files needed to restore the newest moment, and renews this writer's claim on the
-//! store.
+//! Checks that the backup store still has all files needed to restore the newest state. Also renews this process's
+//! exclusive right to write to the store.
 //!
-//! Files can be deleted by a bucket's expiry rule or by mistake. So each beat compares the names and sizes in one page of
-//! the listing with the newest base and the pieces after it. Every second check uses the first page, because the oldest
-//! files expire first.
+//! Files can be deleted by a bucket's expiry rule or by mistake. So each renewal also checks the names and sizes in one
+//! page of the store's listing. The needed files are the newest full backup and the increments after it. Every other
+//! check takes the first page, because the oldest files expire first.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Cursor {
     next: usize,
-    /// The position at which to resume after the first page has been checked again.
+    /// How far the check of the files has got. Every other check returns to the first page of files, and the next one
+    /// resumes here.
     reached: usize,
 }
 
@@ -41,8 +42,8 @@ impl Cursor {
 }
 
 impl Follower<'_> {
-    /// Renews the claim and checks the files, until the claim ends. Fails if the store has another writer or has lost a
-    /// file.
+    /// Keeps renewing this process's exclusive right to write to the backup store, and checks the store's files. Fails
+    /// if another process writes to the store, or if a file is lost.
     pub(super) fn watch(&self, claim: &mut WriterClaim) -> anyhow::Result<()> {
         let (mut troubles, mut cursor) = (RecurringErrorReporter::default(), Cursor::default());
         let period = claim::beat_period(self.store);
@@ -105,8 +106,8 @@ impl Follower<'_> {
             .iter()
             .zip(sizes)
             .find(|((_, bytes), found)| Some(*bytes) != found.map(|found| found.bytes));
-        // Ignore a missing file if a newer base was stored during the check. This writer could then have deleted the
-        // file itself, as outdated.
+        // Ignore a missing file if a newer full backup was stored during the check. This process might then have
+        // deleted the file itself, as outdated.
         let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
             return Ok(());
         };

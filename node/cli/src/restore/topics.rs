@@ -132,8 +132,9 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Aborts a restore, and warns if the topic is left deleted or half restored. Returns true if the restore turns out to
-/// be complete, because its last request was committed before the abort.
+/// Tries to abort a restore. Returns true if it was too late, because the restore had already completed.
+///
+/// Warns if the topic is left deleted or half restored.
 fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -> bool {
     let name = abort.topic.clone();
     match target.commit(abort) {
@@ -189,8 +190,8 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
     Ok((state, spool, gap, deletions))
 }
 
-/// Returns false if the restore certainly does not need `record`. It errs on the side of true, because only the end of
-/// the backup shows which dead letters and results belong to `topics`.
+/// Returns whether restoring `topics` might need `record`. All dead letters and results count as needed, because only
+/// the end of the backup shows which of them belong to `topics`.
 fn may_be_needed(record: &Record, topics: &[String]) -> bool {
     let owner = match Command::classify(record) {
         _ if *record.topic != *NOTES_TOPIC => &record.topic,

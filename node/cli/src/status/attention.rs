@@ -1,5 +1,5 @@
-//! Lists the topics and groups that need an operator's attention, in the words of the web page. Also lists the deferred
-//! groups.
+//! Lists the topics and groups that need an operator's attention, worded as on the dashboard. Also lists the groups
+//! whose deliveries a worker has postponed.
 
 use std::{
     cell::{LazyCell, RefCell},
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for looking up the ids of all mentioned jobs. The lookup needs a majority, and the status must not hang if there
 /// is none.
 const ID_TIMEOUT: Duration = Duration::from_millis(500);
-/// `--watch` pauses for this multiple of the leader's response time, and at least for a second.
+/// Between requests, `--watch` pauses for this many times the leader's response time, but for at least a second.
 const PAUSE_FACTOR: u32 = 20;
 
 #[derive(Default)]
@@ -55,7 +55,8 @@ impl Watcher {
         self.node.replace(row.map(|row| row.address.clone()));
     }
 
-    /// Returns the last known findings, and chooses the node to ask next.
+    /// Returns the last known problems that need the user's attention. Also chooses the node that the next refresh will
+    /// ask.
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
         self.choose_node(report);
         let mut attention = self.known.borrow().clone();
@@ -153,8 +154,8 @@ pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
     shown.chain(more).collect()
 }
 
-/// Returns a line for each of the worst items. Each line names the item's warnings in the form that `wiber queues dismiss`
-/// accepts.
+/// Returns one line of output for each of the worst problems. A line includes the names of its warnings, which the user
+/// can pass to `wiber queues dismiss`.
 pub(super) fn lines(attention: &Attention) -> String {
     let shown = attention.items.iter().take(SHOWN_ITEMS).map(|item| {
         let harms = if item.harms.is_empty() {

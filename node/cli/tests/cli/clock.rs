@@ -98,8 +98,8 @@ impl ScriptedNodes {
     }
 }
 
-/// Returns the next client port in `ports` whose admin port (client port + 100) `take` can reserve, together with the
-/// reservation.
+/// Finds the next client port in `ports` whose admin port (client port + 100) is free, and reserves that admin port
+/// with `take`. Returns the client port and the reservation.
 fn next_free<T>(ports: &mut impl Iterator<Item = u16>, take: impl Fn(u16) -> Option<T>) -> (u16, T) {
     ports
         .find_map(|port| Some((port, take(port + 100)?)))

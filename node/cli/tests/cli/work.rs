@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
-/// Starts a worker of the group `g` of `jobs`, which runs `script` in the cluster's folder.
+/// Starts a worker for the group `g` of the topic `jobs`. The worker runs `script` in the cluster's folder.
 fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
     let mut command = cluster.command(&["work", "jobs", "--group", "g", "--output", "out"]);
     command

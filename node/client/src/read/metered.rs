@@ -13,8 +13,9 @@ use crate::{DetailedPage, Inner, Meter, Need, Room};
 const SMALL_PAGE_BYTES: usize = 1 << 20;
 /// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// If no strong read receives a record for this long, the cluster might have lost its majority. A strong read then
-/// releases its reserved memory, or stops waiting for memory, so that local reads can use it.
+/// If no strong read has received a record for this long, the cluster might have lost its majority. Strong reads then
+/// give up the memory that they have reserved or are waiting for. That leaves it to local reads, which need no
+/// majority.
 const STRONG_READ_STALL_TIMEOUT: Duration = Duration::from_millis(200);
 const NO_MEMORY_MESSAGE: &str = "other reads and slow clients use up the memory for pages; try again later";
 

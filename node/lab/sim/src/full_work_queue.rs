@@ -1,5 +1,7 @@
-//! Fills the disks of a healthy cluster with the small messages of a work queue, and consumes them one by one.
-//! Consuming writes more bytes than the messages occupy. The queue must become empty, and then accept messages again.
+//! Checks that a work queue can be emptied although the disks are full, and that it then accepts messages again.
+//!
+//! The scenario fills the disks of a healthy cluster with small messages, and consumes them one by one. This is hard,
+//! because consuming writes more bytes than the messages occupy.
 
 use std::time::Duration;
 

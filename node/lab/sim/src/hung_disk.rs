@@ -21,7 +21,7 @@ use crate::{
     wait::PROGRESS_TIMEOUT,
 };
 
-/// Timeout for the cluster to detect the hanging disk and replace its leader.
+/// The time allowed for the cluster to detect the hanging disk and, if it is the leader's, to elect a new leader.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(14);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,6 @@
-//! Checks a follower that cannot write, in a cluster without other faults. Either its disk is full, or the other nodes
-//! cannot connect to it. The follower can still reach the leader, so the leader can assign it messages that it cannot
-//! deliver. Checks that:
+//! Tests a follower that falls behind, because its disk is full or because the other nodes cannot connect to it. The
+//! follower can still reach the leader, so it can be assigned messages that it cannot deliver. The cluster has no other
+//! faults. Checks that:
 //!
 //! - The follower disconnects its NATS clients, and accepts them again when it has caught up.
 //! - The follower starts no subscription to new records. Otherwise it would later deliver the old records that it lacks
@@ -78,8 +78,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause)
         }
         StuckCause::CutOff => {
             world.count(Count::FollowerCutOff);
-            // Cut the follower off three times. Each cut lasts longer than the acknowledgement timeout. It usually ends
-            // before the follower returns the deliveries that the leader granted to it.
+            // Cut the follower off three times, each time for longer than the acknowledgement timeout. Usually the link
+            // is back before the follower has handed back the deliveries that the leader assigned to it.
             for _ in 0..3 {
                 cut_off(cluster, host).await;
                 sleep(dice.duration_between(200, 600)).await;

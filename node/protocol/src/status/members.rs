@@ -104,8 +104,10 @@ impl MemberList {
 
     /// Returns whether a running node is asking to join in place of the member with the same name.
     ///
-    /// Returns false for two kinds of node that never ask. A node of the first release reports an empty member list. A
-    /// node of another cluster already has a leader.
+    /// Two kinds of node never ask:
+    ///
+    /// - A node of Wiber's first release, recognised by its empty member list.
+    /// - A node of another cluster, recognised by having a leader already.
     pub fn asks_to_join(&self, status: &NodeStatus) -> bool {
         self.standing(status) == Standing::NotMember
             && self.has_name(&status.id)
@@ -131,7 +133,8 @@ impl MemberList {
             Standing::NotMember if self.asks_to_join(status) => Some(format!(
                 "{id} is not a member yet: it asks to join in place of the member {id}, which has another data folder"
             )),
-            // The node has a member's name, but has a leader and does not ask to join. So it runs in another cluster.
+            // The node has the same name as a member. But it already has a leader and does not ask to join, so it runs
+            // in another cluster.
             Standing::NotMember if self.has_name(id) && status.leader.is_some() => Some(format!(
                 "{id} is not a member: it has another data folder than the member {id}, and seems to run in another cluster; stop it, \
                  and start the member with its own folder"

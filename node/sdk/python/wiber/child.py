@@ -1,4 +1,7 @@
-"""A child of `--processes`. Plain handlers run in its main thread, and the library's loop listens to the parent."""
+"""A child process of a worker that runs with `--processes`.
+
+Synchronous handlers run in its main thread. Meanwhile, the library's event loop listens to the parent process.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +82,7 @@ def _portable(message: Message) -> Message:
 
 
 class _Parent:
-    """Passes the requests of steps to the parent, which has the job's receipt."""
+    """Forwards the requests of a job's steps to the parent process, which holds the receipt that they need."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer, self._numbers = writer, itertools.count()
@@ -105,8 +108,8 @@ async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> No
         if job._passage and isinstance(job._passage.exit, Sleeping):
             ended = Ended(error=Sleeping())
         elif ended.error is not None:
-            # If the job was stopped, let the parent report its error. The parent kills a child that takes too long
-            # after the stop signal, so a report from here could be interrupted.
+            # If the job was told to stop, leave the error report to the parent process. The parent kills this process
+            # if it is slow to stop, which could interrupt a report made here.
             ended = Ended(error=job.stopped or await report(caller, job, ended))
         if job._finish:
             job._finish.messages = list(map(_portable, job._finish.messages))

@@ -25,7 +25,10 @@ _turns: WeakKeyDictionary[Cluster, asyncio.Semaphore] = WeakKeyDictionary()
 
 
 def published(first: bytes, messages: Sequence[Message], ids: Sequence[str] = ()) -> Request | None:
-    """Returns `first` and a `PUBLISH` for each message, or nothing if a job has options that need format 5."""
+    """Builds a request of the command `first`, followed by a `PUBLISH` for each message.
+
+    Returns `None` if a message has job options that need log format 5.
+    """
     if any(message.terms for message in messages):
         return None
     parts = [message.encode(ids[at] if ids else message.id, True) for at, message in enumerate(messages)]
@@ -33,10 +36,10 @@ def published(first: bytes, messages: Sequence[Message], ids: Sequence[str] = ()
 
 
 class Finish:
-    """Ends a job, and stores its result as a further message. A result that cannot be stored must not make the job
-    run again.
+    """Acknowledges a job, and stores its result as a message. If the result cannot be stored, the job must still
+    not run again.
 
-    If `result` is a text, it says why the handler's value cannot be sent.
+    If `result` is a `str`, it is not a result but the reason why the handler's value cannot be sent.
     """
 
     def __init__(self, job: Record, result: Encoded | str | None) -> None:
@@ -60,7 +63,9 @@ class Finish:
         return published(line(verb, self._job.topic, GROUP, receipt=receipt), messages)
 
     def drops_result(self, error: Exception) -> bool:
-        """Drops the result if it could have caused the refusal `error`. Returns whether it was dropped."""
+        """Gives up on storing the result if it could be why the cluster refused the request with `error`. Returns
+        whether it gave up.
+        """
         if not (self._result and isinstance(error, Refused)):
             return False
         if error.code in ("too_large", "usage") and _RESULT_ERROR not in self._result.headers:
@@ -97,7 +102,9 @@ async def look(cluster: Cluster, job: JobRef) -> JobFields:
 
 
 async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields | None:
-    """Returns the job's details when the job has ended, or `None` when the cluster has switched to format 5."""
+    """Polls until the job has ended, and returns its details. Returns `None` if the cluster switches to log format
+    5.
+    """
     began, turns = threads.now(), _turns.setdefault(cluster, asyncio.Semaphore(4))
     known = "no node has answered yet"
 

@@ -1,5 +1,5 @@
-"""Recognises errors that must not lead to a retry, because another attempt would be useless or would run a step's
-function again.
+"""Recognises the errors after which a job must not be retried. A retry would either be useless, or run the function
+of a step a second time.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ def own_causes(error: BaseException) -> Iterator[WiberError]:
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Returns whether a step has failed because the library or the cluster refuses its value or a message."""
+    """Returns whether a step failed because the library or the cluster refused something that it produced: its
+    value, or a message.
+    """
     is_invalid = any(_INVALID in vars(cause) for cause in _causes(error))
     return is_invalid or any(cause._is_final and not cause._join for cause in own_causes(error))

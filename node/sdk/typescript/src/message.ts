@@ -11,8 +11,8 @@ import { traceHeaders } from "./tracing.js";
 
 export interface MessageOptions {
   /**
-   * In a queue, the key determines the job's order and its lane. In a topic, the message becomes the key's new
-   * value. The default is none.
+   * The message's key. In a queue, it determines the job's order and its lane (sub-queue). In a topic, the message
+   * becomes the key's new value. The default is no key.
    */
   key?: string | number;
   /**
@@ -48,7 +48,10 @@ export interface JobOptions extends MessageOptions {
    * default is none.
    */
   name?: string;
-  /** Until this job has ended, another one with the same unique name is a duplicate. The default is none. */
+  /**
+   * A unique name for the job. Until this job has ended, any other job with the same unique name counts as a
+   * duplicate. By default, a job has none.
+   */
   unique?: string | number;
   /**
    * Decides what happens if another job has the same `unique` name. With "keep", the default, the new job is not
@@ -60,7 +63,7 @@ export interface JobOptions extends MessageOptions {
    * most this long after the first job of the series. The default is no limit.
    */
   maxDelayMs?: number;
-  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
+  /** From -2 to 2, by default 0. Among the jobs of one lane (sub-queue), those with a higher priority start first. */
   priority?: number;
   /** The maximum number of attempts. If they all fail, the job is dead. The default is the queue's limit. */
   maxDeliveries?: number;
@@ -118,8 +121,8 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
 }
 
 /**
- * @internal Like `encoded`, but throws if JSON would lose a part of the value. Other conversions cause no warning,
- * because the value's TypeScript type already shows them.
+ * @internal Like `encoded`, but throws if JSON would lose a part of the value. If JSON merely converts a part,
+ * there is no warning, because the TypeScript type already shows the conversion.
  */
 export function encodedWhole(root: string, data: unknown): Encoded {
   const result = encoded(data);
@@ -202,11 +205,11 @@ declare const RESULT: unique symbol;
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
 export class Message<Result = unknown> {
   /**
-   * @internal If set, `Client.batch` stores the job with the semantics of `Queue.enqueue`, and writes the node's
-   * full answer to `enqueue.stored`.
+   * @internal If set, `Client.batch` stores the job as `Queue.enqueue` would. It then puts the node's full answer
+   * into `enqueue.stored`.
    */
   enqueue?: { stored?: object };
-  /** Exists only for the type checker, which uses it to infer the result types of a join's children. */
+  /** Exists only for the type checker, which uses it to infer the result types when a job waits for its child jobs. */
   declare readonly [RESULT]?: Result;
   readonly topic: string;
   readonly id: string | undefined;
@@ -252,13 +255,15 @@ export class Message<Result = unknown> {
   }
 
   /**
-   * @internal Creates the message for a job. The headers do not depend on the log format. So if the format switches
-   * before the request is retried, the cluster still recognises the retry as a duplicate.
+   * @internal Creates the message for a job.
+   *
+   * Its headers are the same for every log format. That way, the cluster recognises a retried request as a
+   * duplicate even if the format has changed in between.
    */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // Passing a `Message` as data is a mistake. Throw if that message has a job name. An unnamed message only causes a
-    // warning, because released versions accept it as data.
+    // Passing a `Message` as a job's data is a mistake. Throw only if that message has a job name. Without a name, it
+    // just causes a warning, because released versions accept it.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
@@ -306,8 +311,10 @@ export class Message<Result = unknown> {
   }
 
   /**
-   * @internal Returns the message's command: `ENQUEUE` for a job, and `PUBLISH` for any other message or if
-   * `isPublished` is set. With `isSole`, the cluster refuses the whole batch if the job is a duplicate.
+   * @internal Returns the command that stores the message: `ENQUEUE` for a job, and `PUBLISH` otherwise.
+   * `isPublished` forces `PUBLISH` even for a job.
+   *
+   * With `isSole`, the cluster refuses the whole batch if the job is a duplicate.
    */
   encode(id: string | undefined, isPublished = false, isSole = false): Commands {
     const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;

@@ -16,8 +16,8 @@ export function isIdTaken(error: unknown): boolean {
 }
 
 /**
- * Returns whether the next job would fail with the same error, such as a full disk or a missing permission. If so,
- * the worker waits instead of failing the job.
+ * Returns whether the error would hit any job, not just this one, as a full disk or a missing permission does. If
+ * so, the worker waits instead of failing the job.
  */
 export function lacksRoom(error: unknown): boolean {
   if (error instanceof Refused) return NO_ROOM.test(error.message) || error instanceof Denied;
@@ -25,16 +25,18 @@ export function lacksRoom(error: unknown): boolean {
 }
 
 /**
- * Returns whether retrying the request cannot succeed. This includes `OutcomeUnknown`. A finish or a step is safe
- * to repeat, so it fails with that error only if a message id has expired.
+ * Returns whether retrying the request cannot succeed.
+ *
+ * This includes `OutcomeUnknown`. A request that finishes a job or stores a step is safe to repeat, so it ends in
+ * that error only once the cluster has forgotten one of its message ids.
  */
 export function isHopeless(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
 }
 
 /**
- * Returns whether a child has the same id as another child or as its parent. A retry cannot fix that, because each
- * run must list the same children.
+ * Returns whether a child job has the same id as a sibling or as its parent. Retrying the parent cannot fix that,
+ * because every run of it must create the same children.
  */
 export function repeatsId(parent: { topic: string; id: string }, children: Part[]): boolean {
   const named = [parent, ...children.map(({ message }) => message)].filter(({ id }) => id);
@@ -56,8 +58,8 @@ export function leaveOut(title: string, parts: Part[], error: unknown): boolean 
 function placeOf(parts: Part[], { code, message: text }: Refused): number | undefined {
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
-  // Find the messages that could have caused the refusal. `id_conflict` names the id. Any other refusal must be about a
-  // plain message, because the cluster skips a duplicate job instead of refusing it.
+  // Find the messages that could have caused the refusal. An `id_conflict` error names the message's id. For other
+  // errors, only messages that are not jobs qualify, because the cluster skips a duplicate job instead of refusing it.
   const canBeMeant = ({ id, message }: Part) =>
     id && (code === "id_conflict" ? text.startsWith(`id_conflict ${id}: `) : !message.declaration);
   return parts.filter(canBeMeant).length === 1 ? parts.findIndex(canBeMeant) : undefined;

@@ -35,8 +35,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Writes the error line for `error`. For a refusal, the text begins with `code`. For a failed read, the text names
-    /// `subject`.
+    /// Tells the client why its request was not stored. `code` is the error code to use for a refusal. `subject` is the
+    /// name to mention if a read failed.
     pub(super) fn refuse_storing(&mut self, error: NotStored, code: &str, subject: &str) {
         match error {
             NotStored::Read(error) => self.refuse_read(&error, subject),

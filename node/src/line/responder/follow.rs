@@ -9,8 +9,8 @@ use super::{Disconnected, Responder, Subscribed};
 use crate::line::{pages::RecordFormat, subscription::Subscription};
 
 impl Responder<'_> {
-    /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
-    /// replaces an earlier `SUBSCRIBE` of the connection to the same topic or pattern.
+    /// Answers `SUBSCRIBE`: delivers records as `RECORD` lines, beginning at the requested position. If this connection
+    /// has already used `SUBSCRIBE` for the same topic or pattern, the new subscription replaces the old one.
     pub(super) async fn subscribe(
         &mut self,
         request: &KeySubscribeCommand<'_>,

@@ -95,11 +95,12 @@ impl Router {
             || (queue.is_empty() && self.stored.literal(subject).is_some())
     }
 
-    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is responsible for delivering.
+    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` if another node must do the delivering.
     ///
-    /// With a queue group, each node delivers to its own members of the group. Without a queue group, every subscriber
-    /// must receive every message. In that case only one node delivers for a consumer that exists on all nodes
-    /// (`is_shared`), so that the messages stay in order.
+    /// With a queue group, each node delivers to its own members of the group.
+    ///
+    /// Without one, every subscriber must receive every message. So if the consumer exists on all nodes (`is_shared`),
+    /// only one node delivers, to keep the messages in order.
     pub(in crate::nats) fn backlog_of_push(
         &self,
         subject: &str,

@@ -12,11 +12,12 @@ use wiber_protocol::jobs::JobState;
 
 use crate::DeliveryTerms;
 
-/// A job is isolated (delivered only to a worker with no other job) after this many members crashed or disconnected
-/// while they held it.
+/// After this many workers have crashed or disconnected while running a job, the job is isolated: it goes only to a
+/// worker that has no other job.
 pub(crate) const LOSSES_TO_ISOLATE: u8 = 2;
 
-/// The id of a lane. A new lane gets the lowest unused id. Lane 0 always exists, and has the jobs without a key.
+/// The id of a lane, which is a sub-queue chosen by a job's key. A new lane gets the lowest unused id. Lane 0 always
+/// exists, and has the jobs without a key.
 pub(crate) type LaneId = u32;
 
 /// Why a delivery failed.
@@ -89,12 +90,12 @@ pub(crate) enum PendingPlace {
     Held,
     /// The job waits for the lock of its key, behind another pending job.
     Queued,
-    /// The job is dead, and keeps its key locked until it is redriven or dropped.
+    /// The job has failed for good. It keeps its key locked until it is requeued or dropped from the dead letters.
     Parked,
-    /// The job is due for redelivery, and waits until its lane is served.
+    /// The job is due for redelivery, and waits for the turn of its lane (sub-queue).
     Due,
-    /// The job is running but has lost its holder (the member or pull that received it). Other jobs are waiting for
-    /// this attempt to end, so the consumer must wake up at this job's deadline.
+    /// The job might still be running, but contact with its worker is lost. Other jobs are waiting for this attempt to
+    /// end, so the consumer must wake up at this job's deadline.
     Watched,
 }
 
@@ -108,8 +109,8 @@ pub(crate) struct PendingJob {
     pub place: PendingPlace,
     /// The delivery number that a receipt must carry to be accepted, or 0 if no receipt is valid.
     pub delivery: u64,
-    /// The number that identifies the job's last holder. It is 0 before the first delivery. In a NATS consumer, it is
-    /// always 0.
+    /// Identifies the worker that the job was last delivered to. 0 before the first delivery, and always 0 in a NATS
+    /// consumer.
     pub holder: u64,
     /// Why the last delivery failed.
     pub failure: Option<Failure>,
@@ -123,15 +124,16 @@ pub(crate) struct PendingJob {
     pub rare: Option<Box<RareFields>>,
 }
 
-/// The fields that most pending records lack. There can be millions of pending records, so these fields are allocated only
-/// when one is set. A [`PendingJob`] dereferences to this struct.
+/// The fields that most pending jobs do not use. There can be millions of pending jobs, so this struct is allocated
+/// only when one of its fields is set. A [`PendingJob`] dereferences to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RareFields {
     /// The job's key. Set only while the job holds the key's lock or waits for that lock.
     pub key: Option<Arc<str>>,
     /// The last error that a worker has reported.
     pub error: Option<Arc<str>>,
-    /// The offset of the dead letter of a redriven or parked record.
+    /// The offset of the job's copy in the dead-letter topic. Set if the job was requeued from there, or is still
+    /// pending after using up its attempts.
     pub copy: Option<u64>,
     pub terms: DeliveryTerms,
 }
@@ -175,14 +177,16 @@ impl PendingJob {
             || (self.place == PendingPlace::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 
-    /// Returns whether the job accepts a worker's answer.
+    /// Returns whether a worker's answer can still change this job.
     ///
-    /// Returns false for a rejected job, a parked job, and a redriven job that is not delivered yet. Otherwise a late
-    /// acknowledgement by offset would undo the rejection, parking or redrive.
+    /// A late acknowledgement by offset must not undo a decision. So this returns false for a job that:
     ///
-    /// A redriven job with 0 attempts normally counts as not delivered. But a delivered job also has 0 attempts if its
-    /// attempt was excused (not counted). So if `trusts_receipt` is set, a job with a valid receipt counts as
-    /// delivered.
+    /// - was rejected;
+    /// - has used up its attempts (it is *parked*);
+    /// - was requeued from the dead letters, and has not been delivered since.
+    ///
+    /// The last case is recognised by 0 attempts. But a delivered job also has 0 attempts if its attempt was not
+    /// counted. So with `trusts_receipt`, a job with a valid receipt counts as delivered.
     pub(crate) fn accepts_answer(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
@@ -203,7 +207,7 @@ impl PendingJob {
         self.failure == Some(Failure::Sleeping) && self.place == PendingPlace::Waiting && self.fate.is_none()
     }
 
-    /// Returns whether the job sleeps, and holds the lock of its key or waits for it.
+    /// Returns whether the job is asleep while it holds, or waits for, the lock on its key.
     pub(crate) fn sleeps_with_key(&self) -> bool {
         self.failure == Some(Failure::Sleeping) && self.key.is_some()
     }

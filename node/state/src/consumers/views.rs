@@ -1,4 +1,5 @@
-//! Read-only queries on a consumer, for listings, reports and the node that sends its jobs.
+//! Read-only queries on a consumer. They are used by listings, by reports, and by the node that sends the consumer's
+//! jobs.
 
 mod hindrance;
 mod jobs;

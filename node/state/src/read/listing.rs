@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    /// Describes each group of log format 1 or 2 whose topic passes `is_requested`.
+    /// Describes the groups that use log format 1 or 2. Includes only those whose topic `is_requested` accepts.
     pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
         let all = self.groups.iter().filter(|(topic, ..)| is_requested(topic));
         all.map(|(topic, name, group)| self.group_line(topic, name, group))

@@ -35,7 +35,8 @@ pub struct ScheduleState {
     pub counts: [u64; 3],
     pub owner: ScheduleOwner,
     pub is_paused: bool,
-    /// Whether a restore has paused the schedule. If so, resuming a group of the topic also resumes the schedule.
+    /// Whether the schedule is paused because it was restored from a backup. If so, it resumes as soon as a group of
+    /// its topic is resumed.
     pub awaits_group: bool,
     /// The schedule's most recent runs, oldest first. Includes only runs that were published to the schedule's current
     /// topic. Empty before log format 5.
@@ -50,11 +51,11 @@ pub enum ScheduleOwner {
     Cluster,
     /// The name is unique only within the queue.
     Queue,
-    /// Like `Queue`, and the last declaration came from a worker.
+    /// As with `Queue`, the name is unique only within the queue. The schedule was last declared by a worker.
     Worker,
 }
 
-/// A run that a schedule remembers.
+/// A past run in a schedule's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastRun {
     pub at_ms: i64,
@@ -117,8 +118,11 @@ impl ScheduleState {
         self.owner != ScheduleOwner::Cluster
     }
 
-    /// Copies state from `old`, the schedule that `self` replaces. Always copies the last run and the counts. If the
-    /// topic is unchanged, also copies the recent runs and the pause. If the times are unchanged, also copies the plan.
+    /// Takes over the state of `old`, the schedule that `self` replaces:
+    ///
+    /// - always, the last run and the counts;
+    /// - if the topic is unchanged, the recent runs and whether it is paused;
+    /// - if the times are unchanged, the plan for the next run.
     pub(super) fn inherit_from(&mut self, old: &Self) {
         (self.last_run, self.counts) = (old.last_run, old.counts);
         if old.schedule.topic == self.schedule.topic {
@@ -129,9 +133,8 @@ impl ScheduleState {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // `after_ms` means that all runs up to that time are over. The old schedule could have stored more runs after
-        // the new plan was computed, so keep the later `after_ms`. The leader then skips those runs instead of
-        // repeating them.
+        // All runs up to `after_ms` are over. Keep the later of the two values, because the old schedule might have run
+        // again since the new plan was computed. Otherwise the leader would repeat those runs.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }
 }

@@ -1,8 +1,8 @@
-//! Finds damage in the small files: the vote, the log's start, the commit position and the segment summaries. Rewrites
-//! damaged files from memory.
+//! Finds damage in the log's small files, and rewrites damaged ones from memory. These files hold the vote, the log's
+//! start, the commit position and the segment summaries.
 //!
-//! The work is split between two threads. The caller's thread does the slow read from disk into the page cache. The
-//! writer then compares the cached content, because only the writer has the file's expected content at that moment.
+//! Two threads share the work. The caller's thread does the slow part: it reads a file from disk into the page cache.
+//! The writer thread then checks the content, because only it knows what the file should contain at that moment.
 
 use std::{path::Path, sync::Arc};
 
@@ -83,9 +83,8 @@ impl Writer {
         if summary::read_summary_body(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // Rewrite the summary. Report a repair only if the write succeeded and `lacks_summary` was false, that is, the
-        // summary should have existed. If the write fails, report nothing, because the log can be opened without a
-        // summary.
+        // Rewrite the summary. It counts as a repair only if the summary should have existed (`lacks_summary` is
+        // false). A failed write is not reported, because the log can be opened without a summary.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

@@ -25,8 +25,8 @@ use crate::log::truncate_text;
 
 /// The log target of audit lines.
 pub const TARGET: &str = crate::log::AUDIT_TARGET;
-/// The directive with which every log filter starts. It keeps audit lines on, unless the user's filter names the audit
-/// target itself.
+/// The first directive of every log filter. It keeps audit logging on, unless the user's filter explicitly sets a level
+/// for `audit`.
 pub const AUDIT_FILTER: &str = "audit=info";
 /// The time between two calls of [`Audit::end_period`].
 pub const PERIOD: Duration = Duration::from_mins(1);
@@ -134,7 +134,7 @@ pub enum Outcome {
     Refused(String),
     /// The outcome is unknown. The request might have taken effect, or might still take effect later.
     Unknown,
-    /// The request is not logged, because it will be retried or has turned out to affect nothing permanent.
+    /// Write no audit line. Either the request will be retried, or it turned out to change nothing permanent.
     Void,
 }
 

@@ -1,4 +1,4 @@
-//! Lets `jsonwebtoken` verify signatures with `ring`, which TLS links already.
+//! Lets `jsonwebtoken` verify signatures with the `ring` crate, which the binary already includes for TLS.
 
 use std::sync::Once;
 

@@ -89,8 +89,11 @@ fn are_consistent(leader: &NodeStatus, other: &NodeStatus) -> bool {
             .is_none_or(|matched| matched <= other.flushed_index)
 }
 
-/// Returns, for each node, the index of the report to show. A node that takes no part in the cluster shows its newest
-/// report. If no consistent set exists, the other nodes keep their current reports.
+/// Chooses one status report per node, so that the reports shown together are consistent. Returns the index of each
+/// node's report.
+///
+/// A node that takes no part in the cluster always shows its newest report. If the remaining nodes have no consistent
+/// reports, they keep the ones that they show now.
 fn choose_reports(nodes: &[TrackedNode]) -> Vec<usize> {
     let leads = |node: &TrackedNode| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
     let is_overdue = nodes.iter().any(|node| node.reports.is_overdue());
@@ -144,7 +147,7 @@ impl ViewBuilder {
         }
     }
 
-    /// Recomputes which leaders are deposed, and which report is shown for each node.
+    /// Recomputes which leaders have been replaced by a newer one, and which status report is shown for each node.
     pub(super) fn update_cut(&mut self) {
         self.mark_deposed();
         let places = choose_reports(&self.nodes);

@@ -43,7 +43,8 @@ impl ViewBuilder {
     pub(crate) fn remove_node(&mut self, node: usize) {
         let tracked = &mut self.nodes[node];
         tracked.is_removed = true;
-        // The node keeps its position in the list. It has no process and no status, so it has no further effect.
+        // Leave an empty entry in the list, so that no index changes. Without a process or a status, the entry affects
+        // nothing.
         let id = tracked.view.id.clone();
         self.removed.push(id.clone());
         tracked.view = NodeView {

@@ -111,7 +111,7 @@ fn repeated_trace_events_are_skipped_and_those_of_a_new_run_are_not() {
     builder.add_trace_batch(0, batch(vec![event(1, 1), event(1, 2)]));
     builder.add_trace_batch(0, batch(vec![event(1, 1), event(1, 2), event(1, 5)]));
     builder.add_trace_batch(0, batch(vec![event(3, 1)]));
-    // The node's wall clock was set back before the node restarted, so the new epoch is lower.
+    // A later run with a lower `epoch`: the node's wall clock was set back before it restarted.
     builder.add_trace_batch(0, batch(vec![event(2, 1), event(2, 2)]));
     let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     let places: Vec<_> = change

@@ -75,7 +75,7 @@ impl Tallies {
             tokio::spawn(self.count(group, tally.clone()));
         }
         let mut news = tally.subscribe();
-        // If the count does not finish in time, answer with the result that is available.
+        // Wait for the errors to be counted. If that takes too long, answer with the result known so far.
         drop(
             timeout(
                 COUNT_WAIT_TIMEOUT,
@@ -149,7 +149,8 @@ struct ErrorKindCounter {
 }
 
 impl ErrorKindCounter {
-    /// Counts the error of `job`. Within each state, add the jobs in the order of the node's list.
+    /// Counts the error of `job`. The caller must pass the jobs of each state in the order in which the node listed
+    /// them.
     fn add(&mut self, job: &ListedJob) {
         let (name, line) = (kind(job), cause(job));
         self.counted += 1;

@@ -73,9 +73,9 @@ async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Op
 /// copy.
 pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
     for (_, member) in replica.other_members() {
-        // A snapshot replaces the log up to an entry, called the *cut*. Accept the other node's snapshot only if this
-        // node has already reached that cut. A later cut would delete entries that this node still reads. It could also
-        // lose records: log cleaning copies records to later entries, and those entries might not be on this disk yet.
+        // A snapshot replaces the log up to an entry, called the *cut*. Refuse a snapshot whose cut is later than this
+        // node's own, for two reasons. It would delete entries that this node still reads. And it could lose records,
+        // because log cleaning moves records to later entries, which might not be on this disk yet.
         let fits = |copy: &FetchedSnapshot| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =
@@ -98,7 +98,8 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
 }
 
 impl StartupRepair<'_> {
-    /// Repairs the snapshot before the index is open. `text` describes the damage. Waits until another node has a copy.
+    /// Replaces a damaged snapshot at startup, before the index is opened. Waits until another node can supply a copy.
+    /// `text` describes the damage.
     pub(crate) async fn repair_cut(
         &self,
         opened: (&Log, &Recovered),
@@ -139,7 +140,7 @@ impl StartupRepair<'_> {
                 self.repairs.clear_damage_report();
                 return Ok(());
             }
-            // Do not report the first rounds, because connecting takes a moment.
+            // Do not report the first few failed attempts, because connecting takes a moment.
             if pause > 8 * FIRST_RETRY_PAUSE {
                 self.repairs.report_unrepaired(&format!(
                     "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD_ADVICE}. \

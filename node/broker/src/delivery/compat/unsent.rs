@@ -1,8 +1,8 @@
-//! The deliveries that are counted in the log but have not reached a client's connection yet.
+//! Tracks the deliveries that the log has counted as attempts, but that have not been sent to a client yet.
 //!
-//! A member can leave after the log has counted a delivery attempt, but before the record is sent. The next member then
-//! receives the record with the same attempt number, so the record loses no attempt. Only the leader's memory tracks
-//! this. After a change of leader, an unsent delivery therefore uses up an attempt.
+//! If a worker leaves before its record is sent, the next worker gets the record with the same attempt number. So no
+//! attempt is wasted. This is tracked only in the leader's memory, so an unsent delivery does use up an attempt if the
+//! leader changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Schedules: a stored message with `Nats-Schedule` makes the leader publish a copy to another subject of its stream.
+//! NATS schedules. A stored message with the header `Nats-Schedule` makes the leader publish a copy of it to another
+//! subject of the same stream.
 
 use wiber_protocol::{record::Record, stream_op::Rollup};
 

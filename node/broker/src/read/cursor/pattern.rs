@@ -21,8 +21,8 @@ use crate::{
 
 /// Maximum number of log entries that one index lookup returns. A lookup is slow, so one lookup serves several pages.
 const MAX_LOOKUP_ENTRIES: usize = 256;
-/// Maximum number of matching topics that one index lookup returns, about 100 KiB. A single large log entry may exceed
-/// this limit.
+/// Maximum number of matching topics that one index lookup returns. This many take about 100 KiB. The limit can be
+/// exceeded if a single log entry has more topics.
 const MAX_LOOKUP_TOPICS: usize = 4_096;
 /// Maximum number of log entries that are read from disk for one page.
 const MAX_DISK_ENTRIES: usize = 32;
@@ -43,8 +43,8 @@ pub(in crate::read) struct PatternCursor {
     delivered: usize,
     /// The value of `place` at the last check for deleted records.
     checked_place: LogPlace,
-    /// The next check for deletions of unread records starts at this log index. `None` if the client has not asked for
-    /// reports of deletions.
+    /// The log index from which to search next for records that were deleted before the client read them. `None` if the
+    /// client has not asked to be told of such deletions.
     pub(super) unchecked_index: Option<u64>,
     pub(super) watch: PatternWatch,
 }
@@ -143,11 +143,12 @@ impl PatternCursor {
         }))
     }
 
-    /// If `found` is empty, refills it with the next matching log entries.
+    /// If `found` is empty, refills it with the next matching log entries. Usually returns an empty list.
     ///
-    /// Some matches bypass `found`: records in a chunk (copied by cleaning), and records that are not indexed. This
-    /// function returns those records directly, and moves the cursor past them. Otherwise it returns an empty list. If
-    /// `found` is then empty too, the cursor is at the end of the log.
+    /// Two kinds of records are returned directly instead, and the cursor moves past them: records that log cleaning
+    /// has copied, and records that are not indexed.
+    ///
+    /// If both the result and `found` are empty, the cursor is at the end of the log.
     async fn refill_found_entries(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         yield_if_slice_used().await;
         if !self.found.is_empty() {
@@ -159,8 +160,8 @@ impl PatternCursor {
         let applied = *replica.watermarks.watch_applied().borrow();
         let first_match = self.watch.take_first_match();
         if std::mem::take(&mut self.is_end) {
-            // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Otherwise, if
-            // retention has already deleted those entries, the lookup could wrongly report lost records.
+            // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Retention
+            // might have deleted them already, and the lookup would then wrongly report lost records.
             let is_checked = self.checked_place.next_index == self.place.next_index;
             self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
             if is_checked {
@@ -287,8 +288,9 @@ impl PatternCursor {
         self.add_until_full(page, records)
     }
 
-    /// Adds `records` to `page` until the page is full, and returns whether all of them fit. Drops the rest, and the
-    /// next page reads them again. Caching them could deliver records that were deleted in the meantime.
+    /// Adds `records` to `page` until the page is full, and returns whether all of them fit.
+    ///
+    /// The rest are read again for the next page. They are not cached, because they could be deleted in the meantime.
     fn add_until_full(&mut self, page: &mut PageRecords, records: Vec<Committed>) -> bool {
         for committed in records {
             if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {

@@ -1,8 +1,8 @@
 //! Detects when a reader of a pattern misses records because of a purge, a deleted topic or a topic's own limits.
 //!
-//! As for a reader of one topic, only deletions at the start of a topic count as a loss. The state does not keep the
-//! times of deleted records, so this module cannot always tell whether the reader had already read them. In doubt, it
-//! reports a loss.
+//! Only deletions at the start of a topic count as a loss, just as they do for a reader of one topic. The times of
+//! deleted records are not kept, so it can be unclear whether the reader had already read them. When in doubt, this
+//! module reports a loss.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,13 +12,15 @@ use wiber_state::{State, Topic};
 use super::{FetchError, LogPlace};
 use crate::replica::Replica;
 
-/// Maximum number of topics that are checked for missed records. Each check reads one record. If more topics need a check, a
-/// loss is reported without reading.
+/// How many topics are checked for records that a reader has missed. Each check reads one record. If more topics would
+/// need a check, the records are assumed to be lost.
 const MAX_CHECKED_TOPICS: usize = 16;
 
 impl Replica {
-    /// Returns whether matching records after `place` might have been deleted. Checks the deletions by all log entries
-    /// from the index `*unchecked` on, and then advances `*unchecked` to the end of the log.
+    /// Returns whether records after `place` that match `pattern` might have been deleted.
+    ///
+    /// Looks only at deletions made by the log entries from the index `*unchecked` on. Then advances `*unchecked` to
+    /// the end of the log.
     pub(in crate::read) async fn may_miss_deleted_records(
         &self,
         pattern: &Pattern,

@@ -1,5 +1,7 @@
-//! Fills a page with selected records, from their original log entries or from a chunk. A *piece* is a byte range of an
-//! entry that can be read and cached on its own.
+//! Fills a page with selected records. They come from their original log entries, or from a *chunk*: a copy made by log
+//! cleaning.
+//!
+//! A *piece* is a byte range of an entry that can be read and cached on its own.
 
 mod located;
 
@@ -24,7 +26,7 @@ use crate::{
     read::live::LiveReader,
 };
 
-/// A read of up to this many records is allowed to load single pieces of an entry. A larger read always loads whole
+/// A read of at most this many records can load just the needed parts of a log entry. A larger read always loads whole
 /// entries.
 const FEW_RECORDS: usize = 16;
 
@@ -65,8 +67,10 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    /// Guesses whether other readers will soon want the other records in `source`. The guess is yes if both conditions
-    /// hold: this page needs at most `FEW_RECORDS` more records, and `source` is a chunk or lies near a cached entry.
+    /// Guesses whether other readers will soon want the other records in `source`. Returns true if both of these hold:
+    ///
+    /// - This page needs at most `FEW_RECORDS` more records.
+    /// - `source` is a chunk (records copied by log cleaning), or lies near a cached entry.
     pub(super) fn expects_nearby_reads(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
@@ -134,7 +138,8 @@ impl Page {
         Ok(None)
     }
 
-    /// Returns whether using a locator is faster than searching `entry`, even though the entry is in memory.
+    /// Returns whether it is faster to look the records up in a locator (a file of record positions) than to search
+    /// `entry` in memory.
     fn prefers_locator(&self, entry: &Entry) -> bool {
         let has_rows = |index: &Arc<Index>| {
             let locator = index.locators.covering(entry.log_id.index);
@@ -215,11 +220,10 @@ impl Page {
         Ok(())
     }
 
-    /// In a text search, skips all records of `entry` if the entry's bytes do not contain the text. Returns whether the
-    /// records were skipped.
-    ///
-    /// `next` is the position of the following entry, and the page skips to its offset. If `next` is `None`, nothing is
+    /// Speeds up a text search by skipping `entry` if its bytes do not contain the text. Returns whether it was
     /// skipped.
+    ///
+    /// `next` is the position of the following entry, where reading continues. Without `next`, nothing is skipped.
     fn skip_entry_without_match(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((collector, next)) = self.collector.as_mut().zip(next) else {
             return false;
@@ -284,9 +288,9 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
-            // Give up reading piece by piece if the reader looks sequential, and return false so that the caller reads
-            // the whole entry. A reader looks sequential if it needs a second piece from disk, or if it continues right
-            // after a cached piece.
+            // For a sequential reader, return false, so that the caller reads the whole entry instead of single pieces.
+            // A reader looks sequential if it needs a second piece from disk, or if it continues right after a cached
+            // piece.
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records

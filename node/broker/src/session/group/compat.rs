@@ -1,4 +1,4 @@
-//! Reads the records that the leader's coordinator assigns to a member. Only used while the log format is below 3.
+//! Reads the records that the leader assigns to a member of a group. Used only while the log format is below 3.
 
 use std::sync::Arc;
 

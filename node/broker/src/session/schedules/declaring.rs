@@ -105,8 +105,8 @@ impl Session {
     }
 }
 
-/// Finds the schedule that a declaration of `name` replaces. Returns `(name within the topic, old schedule if any)`. A
-/// schedule of another queue is never replaced.
+/// Finds the existing schedule, if any, that declaring `name` would replace. Returns `(name within the topic, that
+/// schedule)`. A schedule of another queue is never replaced.
 fn find_replaced_schedule<'a>(
     state: &State,
     owner: ScheduleOwner,
@@ -129,8 +129,10 @@ fn find_replaced_schedule<'a>(
     })
 }
 
-/// Rewrites a cron expression in `times`, so that any node that becomes the leader can parse it, even after a downgrade
-/// to an earlier release. Fails if the expression has no such form and the log format is too old for it.
+/// Rewrites the cron expression in `times` into a form that older releases can parse. A node might be downgraded and
+/// then become the leader.
+///
+/// Fails if there is no such form, unless the log format is new enough for the original expression.
 fn rewrite_for_older_releases(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
     let Times::Cron { expression, zone } = times else {
         return Ok(());

@@ -30,7 +30,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(20);
 pub(super) enum Cause {
     /// The file does not exist.
     Missing,
-    /// The server throttles, or has a fault.
+    /// The server is throttling requests, or has a temporary fault.
     Passing,
     /// The credentials have expired or are unknown.
     Credentials,

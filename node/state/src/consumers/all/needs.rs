@@ -44,10 +44,10 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether some consumer has not yet ended the record at `offset`.
+    /// Returns whether some consumer still has to process the record at `offset`.
     ///
-    /// A deleted record counts as needed only while a worker holds it. A record that has used up its attempts at a NATS
-    /// consumer counts as ended. Otherwise a schedule would wait for that job for ever.
+    /// A deleted record is needed only while a worker is running it. A record that has used up its attempts at a NATS
+    /// consumer is not needed, or a schedule would wait for that job for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics
             .get(topic)
@@ -72,8 +72,8 @@ impl Consumers {
     /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match the
     /// record's key.
     ///
-    /// The search starts at the consumer whose name follows `after`. This is fast when consumers acknowledge in the
-    /// order of their names: if `a` has just acknowledged the record, `b` still needs it, so the first check ends the
+    /// The search starts at the consumer whose name follows `after`, because consumers often acknowledge in the order
+    /// of their names. If `a` has just acknowledged the record, `b` then still needs it, and the first check ends the
     /// search.
     pub(crate) fn any_needs(
         &self,
@@ -115,8 +115,8 @@ impl Consumers {
         })
     }
 
-    /// Returns whether any consumer has ended the stored record at `offset`. A consumer that was created at a later
-    /// offset, or moved there, has only skipped the record and does not count.
+    /// Returns whether any consumer has finished processing the stored record at `offset`. A consumer that was created
+    /// at a later offset, or moved there, has only skipped the record and does not count.
     pub(crate) fn any_has_ended(
         &self,
         topics: &Topics,
@@ -139,9 +139,11 @@ impl Consumers {
         })
     }
 
-    /// Returns whether a NATS consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
-    /// NATS's retention by interest uses this. The search starts after the consumer named `after`. For a new message,
-    /// set `after` to `None`: every consumer with a matching filter then counts as needing the message.
+    /// Returns whether any NATS consumer has yet to deliver the message at `offset`, or awaits its acknowledgement.
+    /// Streams with interest-based retention keep the message until then.
+    ///
+    /// The search starts after the consumer named `after`. For a new message, pass `None`. Any consumer whose filter
+    /// matches then counts as needing the message.
     pub(crate) fn any_nats_consumer_needs(
         &self,
         topics: &Topics,

@@ -1,7 +1,7 @@
 //! Copies a group from a backup into a running cluster.
 //!
-//! A restored topic keeps its offsets. So the group keeps its jobs, locks, lanes and counts. Only its times must be
-//! converted to the new cluster's clock.
+//! A restored topic keeps its offsets, so the group's state stays valid, including its jobs, locks and counts. Only its
+//! times must be converted to the new cluster's clock.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -74,8 +74,10 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Returns the arguments `(parts, end)` for [`Topics::index_lanes`], or `None` if the group has no lanes. `parts`
-    /// is the number of key parts in a lane's name. The topic's lane index covers the offsets below `end`.
+    /// Returns the arguments `(parts, end)` for [`Topics::index_lanes`], or `None` if the group has no lanes
+    /// (sub-queues chosen by a job's key).
+    ///
+    /// The first `parts` parts of a key name its lane. The topic's lane index covers the offsets below `end`.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.backlog.lane_index()
     }
@@ -110,7 +112,8 @@ impl Consumer {
         group.encode_without_jobs(RESTORE_FORMAT)
     }
 
-    /// Decodes the output of [`Self::encode_for_restore`]. Returns `None` unless the group is consistent, paused and without holders.
+    /// Decodes the output of [`Self::encode_for_restore`]. Returns `None` unless the group is consistent, is paused and
+    /// has no workers.
     pub(crate) fn decode_restored(bytes: Bytes, arrived: &RestoredJobs) -> Option<Self> {
         Self::decode_with_jobs(&mut Reader::new(bytes), arrived).filter(|group| {
             group.format_rules == FormatRules::Format5

@@ -1,5 +1,5 @@
-//! Indexes the consumers by the times and events that they wait for. A cluster can have 100,000 consumers, so an entry
-//! must not visit the idle ones.
+//! Indexes the consumers by the times and events that they wait for. A cluster can have 100,000 consumers, so applying
+//! a log entry must not loop over the idle ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +45,7 @@ pub(super) const WITH_CAPACITY: usize = 2;
 pub(super) const WITH_UNACKED: usize = 3;
 /// The groups without a filter.
 pub(super) const UNFILTERED: usize = 4;
-/// The consumers with lanes or limits.
+/// The consumers that have limits, or that sort their jobs into lanes (sub-queues).
 pub(super) const WITH_LANES: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(super) struct ConsumerIndexes {
     pub bytes: u64,
     /// `(deletion time, consumer)` for each consumer that is deleted if it stays unused.
     pub expiries: BTreeSet<(u64, Key)>,
-    /// The time of each group's next dispatch.
+    /// `(due time, group)` for the next time that each group must check for jobs to deliver.
     pub wakes: BTreeSet<(u64, Key)>,
     /// `(due time, consumer)` for the next dead letter that each consumer must write.
     pub due_letters: BTreeSet<(u64, Key)>,
@@ -64,11 +64,13 @@ pub(super) struct ConsumerIndexes {
     pub sets: [BTreeSet<Key>; 6],
     /// Maps each dead-letter topic to the number of consumers whose pending jobs need its records.
     pub pins: BTreeMap<Arc<str>, usize>,
-    /// The dead-letter topics whose count in `pins` has changed in the current entry.
+    /// The dead-letter topics whose count in `pins` was changed by the log entry that is being applied.
     pub changed_pins: BTreeSet<Arc<str>>,
-    /// `(due time, consumer)` for each consumer that must resume sorting jobs into lanes, or recounting its lanes.
+    /// `(due time, consumer)` for each consumer with unfinished work on its lanes (sub-queues): sorting jobs into them,
+    /// or recounting them.
     pub lane_wakes: BTreeSet<(u64, Key)>,
-    /// The topics where a consumer stopped using a lane index in the current entry. That index could now be unused.
+    /// The topics whose index of lanes (sub-queues) might now be unused, because the log entry being applied made a
+    /// consumer stop using it.
     pub changed_parts: BTreeSet<Arc<str>>,
 }
 

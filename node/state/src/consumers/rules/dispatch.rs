@@ -1,14 +1,16 @@
-//! Decides which holder of a group gets each job. `choice.rs` chooses the jobs, and `unanswered.rs` takes them back.
+//! Decides which worker of a group gets each job. `choice.rs` chooses the jobs, and `unanswered.rs` takes them back.
 //!
-//! Members take turns and get one record at a time, up to their limits. Two rules keep a broken worker or job from
-//! spending the attempts of healthy jobs:
+//! The workers take turns and get one job at a time, up to their limits. Two rules keep a broken job or worker from
+//! using up the attempts of healthy jobs:
 //!
-//! - If two members were lost while they held a record, that record is isolated: it goes to a holder without other
-//!   jobs. A further crash can then be blamed on this record alone.
-//! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member
-//!   gets one new record at a time and no redelivery. If the silent member is the only worker, the limit of one record
-//!   starts after a few more timeouts. If the silence continues, the pauses between redeliveries double.
-//!   For a job with steps, only the members that support steps count as other workers.
+//! - A job is *isolated* after two workers were lost while running it. It then goes only to a worker without other
+//!   jobs, so that a further crash can be blamed on this job alone.
+//! - A worker is *silent* from a timeout until its next answer. A silent worker gets only one new job at a time, and no
+//!   redeliveries.
+//!
+//! The second rule is relaxed if the group has no other worker. The limit of one job then starts only after a few more
+//! timeouts, and redeliveries continue, with pauses that double. For a job with steps, only workers that support steps
+//! count as other workers.
 
 use std::sync::Arc;
 
@@ -22,19 +24,19 @@ use crate::consumers::{
     parts::{backlog::max_search_steps, free_holders::FreeHolders, holders::Holder, pending::WaitReason},
 };
 
-/// How many acknowledgement timeouts a group's only worker can stay silent and still receive its full number of jobs.
-/// The worker might be collecting a batch before it answers.
+/// If a group has only one worker, that worker still gets its full number of jobs until it has been silent for this
+/// many acknowledgement timeouts. It might just be collecting a batch before it answers.
 const BATCH_GRACE_TIMEOUTS: u64 = 3;
-/// A group's only member counts as hung after it has been silent for about `HUNG_AFTER_RECORDS * max_deliveries`
-/// acknowledgement timeouts. In that time, this many records can use up their attempts, one after another.
+/// About how many records can use up their attempts, one after another, before a group's only member counts as hung.
+/// That takes `HUNG_AFTER_RECORDS * max_deliveries` acknowledgement timeouts without an answer.
 const HUNG_AFTER_RECORDS: u64 = 4;
-/// One dispatch stops after it has *set aside* about this many jobs, and the next log entry continues. A job is set
-/// aside if it has stored steps and no worker that supports steps has free capacity.
+/// A job with stored steps is *set aside* if no worker that supports steps has free capacity. One round of deliveries
+/// stops after setting aside about this many jobs. It continues when the next log entry is applied.
 const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
-    /// Schedules a dispatch for the end of the current entry. A group without members dispatches at its next deadline
-    /// instead.
+    /// Schedules a round of deliveries for when the current log entry has been applied. If the group has no members,
+    /// the round is scheduled for its next deadline instead.
     pub(crate) fn schedule_dispatch(&mut self, now_ms: u64) {
         self.pace.wake_ms = if self.holders.member_count() > 0 {
             Some(self.pace.wake_ms.unwrap_or(now_ms).min(now_ms))
@@ -87,8 +89,8 @@ impl Consumer {
             .deliver_round_robin(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        // No responsive worker can run jobs with steps, so give those jobs to a silent member (one that has not
-        // answered since a timeout). Otherwise the jobs would wait for ever.
+        // No responsive worker supports steps, so the jobs with steps would wait for ever. Give them to a worker that
+        // has not answered since its last timeout.
         if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
             let silent = self.free_silent_members(emptying, true, now_ms, Holder::supports_steps);
             if !silent.is_empty() {
@@ -119,9 +121,9 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // A member that has timed out becomes responsive again by answering a job. If no job is left to answer, the
-        // member would stay silent, so mark all members as responsive. Ignore parked and sleeping jobs here, because
-        // they can stay pending for days.
+        // After a timeout, a worker counts as unresponsive until it answers a job. With no job left to answer, it would
+        // stay so, so mark all workers as responsive. Jobs that are asleep or out of attempts do not count here,
+        // because they can stay pending for days.
         if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping_count() {
             self.holders.mark_all_responsive();
         }
@@ -165,12 +167,13 @@ impl Consumer {
         }
     }
 
-    /// Returns the end of the current pause in redeliveries, or `None` if there is no pause. Redeliveries pause when
-    /// all members that match `counts` hang, so that the jobs do not use up their attempts. A group without
-    /// `max_deliveries` never pauses.
+    /// Returns when the current pause in redeliveries ends, or `None` if there is no pause.
     ///
-    /// Each pause is twice as long as the previous pause. Redeliveries never stop entirely, because some workers report
-    /// a failure by simply not answering.
+    /// Redeliveries pause while all workers hang, so that the jobs do not use up their attempts. Only the workers that
+    /// `counts` accepts are considered. A group without `max_deliveries` never pauses.
+    ///
+    /// Each pause is twice as long as the last. Redeliveries never stop entirely, because some workers report a failure
+    /// by simply not answering.
     fn redelivery_paused_until_ms(&self, now_ms: u64, counts: fn(&Holder) -> bool) -> Option<u64> {
         let since_ms = self
             .members()
@@ -183,7 +186,8 @@ impl Consumer {
         (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 
-    /// Creates a holder for a pull, and delivers up to `max` jobs to it. Returns how many jobs were delivered.
+    /// Serves a pull request: registers it as a temporary worker, and delivers up to `max` jobs to it. Returns how many
+    /// jobs were delivered.
     pub(crate) fn pull(
         &mut self,
         token: u64,
@@ -237,8 +241,8 @@ impl Consumer {
             let has_steps = group.has_steps(offset);
             let skips_silent = has_other_worker && (!has_steps || group.has_responsive_member_for_steps());
             let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(skips_silent && of.is_silent());
-            // Choose the member with the fewest jobs. In a tie, prefer a member that already has an isolated job: it
-            // takes no other jobs anyway, so the other members can keep working.
+            // Choose the member with the fewest jobs. In a tie, prefer one that already has a job that must run alone.
+            // That member takes no other jobs anyway, so the other members can keep working.
             let fit = group
                 .holders
                 .members()
@@ -259,8 +263,10 @@ impl Consumer {
         emptying
     }
 
-    /// Gives jobs to the holders in `free`, round-robin. Returns whether another call could deliver more right away.
-    /// Only a pull needs `max_bytes`, because a member reads its jobs page by page.
+    /// Gives jobs to the workers in `free`, round-robin. Returns whether another call could deliver more right away.
+    ///
+    /// `max_bytes` matters only for a pull request. A member of the group needs no size limit, because it reads its
+    /// jobs page by page.
     fn deliver_round_robin(
         &mut self,
         mut free: FreeHolders,

@@ -1,8 +1,11 @@
-//! The rules that apply only to NATS consumers. They copy the behaviour of `nats-server`.
+//! The rules that apply only to NATS consumers. They copy the behaviour of `nats-server`. Unlike a group, a NATS
+//! consumer:
 //!
-//! A NATS consumer delivers when a node asks, and has no holders. Depending on its policy, it needs no acknowledgements, or
-//! one acknowledgement covers all earlier messages. It can give up a message without a dead letter, forgets deleted
-//! messages at once, expires when unused, and can be reset.
+//! - delivers only when a node asks, and does not track which client has a message;
+//! - can be set to need no acknowledgements, or to let one acknowledgement cover all earlier messages;
+//! - can stop retrying a message without writing a dead letter;
+//! - forgets deleted messages at once;
+//! - expires when unused, and can be reset.
 
 use wiber_protocol::{
     jobs::JobState,
@@ -32,7 +35,8 @@ pub enum AdvisoryKind {
     MaxDeliveries,
     Terminated,
     Naked,
-    /// An acknowledgement that was sampled for an advisory. The value is how long the client took, in milliseconds.
+    /// An acknowledgement that was picked as a sample, to be reported in a NATS advisory message. The value is how long
+    /// the client took to acknowledge, in milliseconds.
     Acknowledged(u64),
 }
 
@@ -82,8 +86,8 @@ impl Consumer {
         }
     }
 
-    /// Moves the consumer ahead to `offset`, because a node has found no new message below that offset. Does nothing if
-    /// the consumer orders by key or has lanes.
+    /// Moves the consumer ahead to `offset`, because a node has found no new message before that offset. Does nothing
+    /// if the consumer orders its messages by key, or sorts them into lanes (sub-queues).
     pub fn skip_to(&mut self, offset: u64) {
         self.backlog.move_to(self.backlog.max_skip_offset(offset));
     }
@@ -132,8 +136,10 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again because its node could not send it. Applies only to a message that has used up its
-    /// attempts or needs no acknowledgement. For any other message, does nothing and returns false.
+    /// Makes a message pending again after its node failed to send it.
+    ///
+    /// This applies only to a message that has used up its attempts, or that needs no acknowledgement. Otherwise it
+    /// does nothing and returns false.
     fn requeue_unsent(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
@@ -150,8 +156,8 @@ impl Consumer {
             return true;
         }
         if was_kept {
-            // The consumer stopped redelivering the message before the node reported its last delivery as unsent. That
-            // delivery must not count as an attempt, so make the message pending again.
+            // The message had used up its attempts, but a node now reports that the last one was never sent. That
+            // attempt must not count, so make the message pending again.
             self.progress.exhausted = self.progress.exhausted.saturating_sub(1);
             self.add_history_event(Step::Unsent, offset, context);
             self.requeue(offset, None, context);
@@ -190,9 +196,11 @@ impl Consumer {
         }
     }
 
-    /// Returns the delay before a redelivery, after a client has nacked attempt number `attempts` and asked for
-    /// `delay_ms`. A group uses `delay_ms` unchanged. A NATS consumer copies `nats-server`, and uses `delay_ms +
-    /// current timeout - first timeout`, where both timeouts come from `backoff`.
+    /// Returns how long to wait before a redelivery, after a client has nacked attempt number `attempts` and asked for
+    /// `delay_ms`.
+    ///
+    /// A group uses `delay_ms` unchanged. A NATS consumer does what `nats-server` does: it adds the amount by which the
+    /// `backoff` timeout has grown since the first attempt.
     pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
         if delay_ms == 0 || !self.format_rules.has_receipts() {
             return delay_ms;
@@ -258,8 +266,8 @@ impl Consumer {
             .copied()
     }
 
-    /// Counts the unacknowledged messages that were delivered more than once, including those that the consumer has
-    /// given up.
+    /// Counts the unacknowledged messages that were delivered more than once. This includes the messages that the
+    /// consumer no longer retries.
     pub fn redelivered_count(&self) -> usize {
         let given_up =
             if self.definition.ack_policy == AckPolicy::None || self.definition.max_deliveries() == Some(1) {
@@ -276,17 +284,17 @@ impl Consumer {
     }
 }
 
-/// A *kept* message is neither pending nor acknowledged. Either the consumer has given it up, or it needs no
-/// acknowledgement but has not been sent yet.
+/// Methods for *kept* messages, which are neither pending nor acknowledged. There are two kinds: messages that the
+/// consumer no longer retries, and messages that need no acknowledgement but have not been sent yet.
 impl Consumer {
     pub(crate) fn kept_count(&self) -> u64 {
         self.nats.kept_offsets().len() as u64
     }
 
     pub(crate) fn keep_unacked(&mut self, offset: u64) {
-        // The set of kept messages (unacknowledged, but not pending) has a size limit, so `keep` can evict the oldest
-        // message. Count that message as lost. The exception is a consumer that needs no acknowledgements: it has
-        // already counted the message as done at its delivery.
+        // The consumer remembers only a limited number of these messages, so `keep` can evict the oldest. Count the
+        // evicted message as lost, unless it needs no acknowledgement: it was then already counted as done at its
+        // delivery.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -295,8 +303,8 @@ impl Consumer {
         }
     }
 
-    /// Returns when the next message with no attempts left is due to be given up. Returns `None` for a group, and for a
-    /// NATS consumer with dead letters.
+    /// Returns when the consumer must next abandon a message that has no attempts left. Returns `None` for a group, and
+    /// for a NATS consumer that writes dead letters.
     pub(crate) fn give_up_ms(&self) -> Option<u64> {
         let gives_up = self.kind == Kind::Nats && !self.definition.rules.has_dead_letters;
         self.pending()
@@ -304,7 +312,7 @@ impl Consumer {
             .filter(|_| gives_up)
     }
 
-    /// Gives up the messages whose last attempt has ended, and returns their last deliveries.
+    /// Abandons the messages whose last attempt has ended. Returns the last delivery of each.
     pub(crate) fn give_up_exhausted(&mut self, context: &Context<'_>) -> Vec<DeliveryGrant> {
         if self.definition.rules.has_dead_letters && self.format_rules.waits_for_dead_letter() {
             return Vec::new();
@@ -323,7 +331,8 @@ impl Consumer {
         grants
     }
 
-    /// Returns the messages from `first` on that a NATS consumer has given up without a dead letter.
+    /// Returns the offsets, from `first` on, of the messages that a NATS consumer has stopped retrying without writing
+    /// a dead letter.
     pub fn given_up_offsets(&self, first: u64) -> impl Iterator<Item = u64> {
         let are_dead = self.definition.ack_policy != AckPolicy::None;
         self.nats
@@ -342,7 +351,8 @@ impl Consumer {
         }
     }
 
-    /// Redrives or drops a message that the consumer has given up. Returns `false` if `offset` is not in [`Self::given_up_offsets`].
+    /// Requeues or drops a message that the consumer has stopped retrying. Returns `false` if `offset` is not in
+    /// [`Self::given_up_offsets`].
     pub(super) fn redrive_or_drop_given_up(
         &mut self,
         offset: u64,
@@ -362,9 +372,10 @@ impl Consumer {
         true
     }
 
-    /// Counts the end of a *kept* message (neither pending nor acknowledged) in the ledger, under `state`. With
-    /// `AckPolicy::None`, the message already counted as done at its delivery. It then stays done, and is not counted
-    /// twice.
+    /// Counts a *kept* message (neither pending nor acknowledged) as ended with `state`.
+    ///
+    /// With `AckPolicy::None`, the message was already counted as done when it was delivered. It stays done, and is not
+    /// counted twice.
     fn count_kept_end(&mut self, offset: u64, state: JobState) {
         if self.definition.ack_policy == AckPolicy::None {
             self.uncount_done();
@@ -398,8 +409,10 @@ impl Consumer {
         };
     }
 
-    /// Returns the acknowledgement floor for [`Self::advance_past_purge`]: `(delivery number, offset)`. If pending messages
-    /// were purged, the floor rises to the delivery number of the newest purged message.
+    /// Returns the position up to which messages count as acknowledged after a purge, as `(delivery number, offset)`.
+    /// Pass it to [`Self::advance_past_purge`].
+    ///
+    /// If pending messages were purged, the delivery number rises to that of the newest of them.
     pub(crate) fn ack_floor_after_purge(&self, first: u64, source: RecordSource<'_>) -> (u64, u64) {
         const MOST_VISITS: usize = 64;
         let newest = self
@@ -418,8 +431,10 @@ impl Consumer {
         (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
     }
 
-    /// Returns whether a pending job ends as soon as its message is deleted. Returns false in two cases: a dead letter
-    /// holds a copy of the message, or the job is still running and must keep its key locked.
+    /// Returns whether a delivered job ends as soon as its message is deleted. It does, except in two cases:
+    ///
+    /// - A copy of the message exists as a dead letter.
+    /// - The job has a key and is still running, so the key must stay locked.
     fn ends_with_message(pending: &PendingJob) -> bool {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
@@ -482,8 +497,8 @@ impl Consumer {
         grant
     }
 
-    /// Makes the consumer forget its messages that the stream has deleted, starting at the offset `first`. If the
-    /// budget `work` runs out, returns the offset at which to continue.
+    /// Makes the consumer forget the messages that were deleted from the stream. Checks the offsets from `first` on. If
+    /// the budget `work` runs out, returns the offset at which to continue.
     pub(crate) fn forget_deleted(
         &mut self,
         first: u64,
@@ -518,7 +533,8 @@ impl Consumer {
         self.progress.begin_at(offset.max(1));
     }
 
-    /// Resets a replicated consumer to `offset`. Earlier messages that the consumer has given up stay unacknowledged.
+    /// Resets a replicated consumer to `offset`. Earlier messages that the consumer no longer retries stay
+    /// unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
         self.backlog.prune_cancelled(offset, context.source);
         self.reset(context.log_index, offset);
@@ -531,8 +547,8 @@ impl Consumer {
         self.active_ms = self.active_ms.max(now_ms);
     }
 
-    /// Returns when the consumer will be deleted for inactivity. For a pull consumer, inactivity begins only after the
-    /// last deadline of a pending message.
+    /// Returns when the consumer will be deleted for inactivity. A pull consumer counts as active until the deadlines
+    /// of all its pending messages have passed.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         let inactive_ms = self.definition.inactive_ms?;
         let lasts = [WaitReason::Retry, WaitReason::Letter, WaitReason::Deadline]

@@ -14,11 +14,12 @@ use crate::consumers::{
     transition::Transition,
 };
 
-/// One dispatch wakes at most this many sleeping jobs. It also recalls at most `MAX_RECALLED_PER_DISPATCH` of the jobs
-/// that wait for a worker that supports steps. The next log entry continues with the remaining jobs.
+/// Limits on the work in one round of deliveries: how many sleeping jobs are woken, and how many jobs are brought back
+/// from waiting for a worker that supports steps. The rest follow when the next log entry is applied.
 const MAX_WOKEN_PER_DISPATCH: usize = 4_096;
 const MAX_RECALLED_PER_DISPATCH: usize = 64;
-/// Maximum number of sleeping jobs that unlock their keys in one dispatch. The next entry continues with the rest.
+/// How many sleeping jobs can release the locks on their keys in one round of deliveries. The rest follow when the next
+/// log entry is applied.
 const MAX_UNLOCKED_PER_DISPATCH: u64 = if cfg!(test) { 2 } else { 1_024 };
 
 impl Consumer {
@@ -51,9 +52,11 @@ impl Consumer {
         due.len() as u64
     }
 
-    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. The caller must
-    /// unlock that job. With `order: key` off, child jobs can have keys. A child with the same key as its sleeping
-    /// parent would wait for the parent's lock, and the two would deadlock.
+    /// Returns a sleeping job that still holds or awaits the lock on its key, although `order: key` has been turned
+    /// off.
+    ///
+    /// The caller must unlock that job, to prevent a deadlock. Without `order: key`, the job's children can have keys.
+    /// A child with the same key would wait for the parent's lock, while the parent waits for the child.
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
         first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())
@@ -112,7 +115,7 @@ impl Consumer {
         !self.pending().schedule_for(WaitReason::KnowingWorker).is_empty() && !self.is_halted(now_ms)
     }
 
-    /// Returns whether a job is waiting for a worker that supports steps, and no member or pull supports steps.
+    /// Returns whether a job needs a worker that supports steps, while the group has no such worker.
     pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
         self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.supports_steps())
     }

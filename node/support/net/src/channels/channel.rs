@@ -15,10 +15,10 @@ use tokio::{
     sync::Notify,
 };
 
-/// The largest grant, which is the maximum size of one data frame.
+/// Maximum size of one data frame, and so the most that one `Grant` frame can allow.
 pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
-/// The implicit first grant. Each side of a new channel can send this many bytes without waiting for a grant, so
-/// sending the first line needs no round trip.
+/// How many bytes each side of a new channel can send before it must wait for a `Grant` frame. This saves a round trip
+/// for the first line.
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
 const WRITER_PAUSE_BYTES: usize = 256 << 10;
@@ -78,8 +78,8 @@ struct State {
 struct ChannelSide {
     /// The last data frame, and how much of it was read.
     received: (Vec<u8>, usize),
-    /// `may_receive` is the size of the grant that this side has issued and that is still unused. `may_send` is the
-    /// size of the unused grant from the other side. Both are in bytes, and 0 if there is no unused grant.
+    /// How many bytes the next data frame can have in each direction, as allowed by a `Grant` frame. 0 means that a new
+    /// grant is needed first. This side grants `may_receive`, and the other side grants `may_send`.
     may_receive: usize,
     may_send: usize,
     is_paused: bool,

@@ -150,8 +150,8 @@ fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
         child.topic = "far".into();
     }
     case.apply(step(parent, "j", children_piece(0, false), all));
-    // The backup omits the children's queue `far`, so the children never finish. The restore therefore adds a task to
-    // the join, and that task wakes the parent.
+    // The backup omits the queue `far`, so the child jobs in it can never finish. The restore must therefore arrange
+    // for their waiting parent to be woken.
     assert_eq!(case.restored(&case.backup(&["q"], 0)).states("p"), "waiting");
     for queues in [&["q"][..], &["far", "q"]] {
         let (export, mut target, mut records) = (case.backup(queues, 0), QueueFixture::new(), Vec::new());
