@@ -1,4 +1,5 @@
-// Daily work on the page: the first minute, a stuck order, clients, and fields of messages.
+// Tests everyday uses of the page: a new user's first minute, tracing a stuck order, and viewing clients and message
+// fields.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { appendFileSync, readdirSync, readFileSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

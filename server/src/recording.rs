@@ -1,7 +1,7 @@
-//! Records the feed of the cluster view, whether or not a page is open.
+//! Records every change of the cluster view, whether or not a page is open.
 //!
-//! The recorder subscribes like a browser, but before any frames are merged. It has a thread of its own, because
-//! compressing a block takes milliseconds. If it falls behind, it marks a gap; it never delays the view.
+//! The recorder subscribes like a browser, but gets the frames unmerged. It has its own thread, because compressing a
+//! block takes milliseconds. It never delays the view: if it falls behind, it marks a gap in the recording.
 
 use std::{ops::RangeInclusive, sync::Arc, thread};
 

@@ -8,7 +8,7 @@ use crate::{live::use_live, reactive::derived, ui::calendar::Zone};
 fn apply(live: crate::live::Live, is_utc: RwSignal<bool>) {
     const STORAGE_KEY: &str = "zone";
     Effect::new(move |before: Option<()>| {
-        // Without storage, the choice lasts until the page is left.
+        // If `localStorage` is unavailable, the chosen time zone is forgotten when the user leaves the page.
         let storage = window().local_storage().ok().flatten();
         if before.is_none() {
             is_utc.set(

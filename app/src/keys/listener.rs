@@ -19,7 +19,7 @@ fn persist_enabled(enabled: RwSignal<bool>) {
     };
     enabled.set(storage.get_item(STORAGE_KEY).ok().flatten().as_deref() != Some("off"));
     Effect::new(move |_| {
-        // If the storage is full, the choice lasts until the page is closed.
+        // If `localStorage` is full, the setting is forgotten when the page is closed.
         let _ = storage.set_item(STORAGE_KEY, if enabled.get() { "on" } else { "off" });
     });
 }
@@ -28,8 +28,8 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     persist_enabled(enabled);
     let live = use_live();
     let navigate = use_navigate();
-    // Turn off the router's path resolution. It would resolve `/` to the prefix without a trailing slash, which would
-    // differ from the navigation's link to the same page.
+    // Turn off the router's path resolution. It would turn `/` into the path prefix without a trailing slash, but the
+    // navigation bar links to that page with the slash.
     let go = move |path| {
         let options = leptos_router::NavigateOptions {
             resolve: false,

@@ -11,7 +11,7 @@ use wiber_protocol::status::{
 /// The clock that all other clocks are compared with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum OffsetOrigin {
-    /// No node is live, so there are no offsets.
+    /// No node is live, so no clock offsets are known.
     #[default]
     Unknown,
     ClusterTime,

@@ -37,8 +37,8 @@ pub struct Row {
     /// The positions of the bar's dot, left end and right end, in percent. `None` if there is no measurement or the
     /// offset does not fit into the figure.
     pub bar: Option<(f64, f64, f64)>,
-    /// Set if the clock's offset does not fit into the figure. Holds the edge that shows the clock, and the offset as
-    /// text.
+    /// Set if the clock's offset is off the figure's scale. Holds the edge at which the clock is drawn instead, and the
+    /// offset as text.
     pub edge: Option<(Edge, String)>,
     /// The position of the clock's actual offset, in percent. `None` if it is unknown or does not fit into the figure.
     pub truth_x: Option<f64>,
@@ -125,10 +125,10 @@ fn clock_note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> S
     }
 }
 
-/// Returns the SVG path and the caption of the step line, which shows how many bars overlap at each offset.
+/// Returns the SVG path and the caption of the line that shows how many clocks' bars overlap at each offset.
 ///
-/// If a majority of the bars overlaps nowhere, widens each bar by the nodes' tolerance and tries again. Returns `None`
-/// if that fails too, or if there is only one clock.
+/// If there is no offset where a majority of the bars overlap, widens each bar by the nodes' tolerance and tries again.
+/// Returns `None` if that fails too, or if there is only one clock.
 pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String)> {
     let all = clocks.clocks.len();
     let line = |widen_ms: f64| {

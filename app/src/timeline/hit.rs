@@ -60,8 +60,8 @@ fn distance_to(line: &Line, x: f64, y: f64) -> f64 {
     (line.from.0 + along * dx - x).hypot(line.from.1 + along * dy - y)
 }
 
-/// Finds the next lane that has events, and returns its event nearest to `from`. Searches downwards if `side` is
-/// `Greater`, and upwards if it is `Less`.
+/// Returns the event nearest to `from` in the next row (lane) of the timeline that has events. Searches downwards if
+/// `side` is `Greater`, and upwards if it is `Less`.
 pub fn nearest_on_next_lane<'a>(
     figure: &'a Figure,
     from: &EventId,

@@ -42,7 +42,8 @@ impl Zone {
             .map_or((text, self), |text| (text, Self(0)));
         if let Some(time) = parse_time(text) {
             let today = zone.day(now_ms) * DAY_MS + time - zone.offset_ms();
-            // Allow a minute of slack before choosing yesterday, because `now_ms` may be up to a minute old.
+            // A time of day that is still in the future means yesterday. Allow a minute of slack, because `now_ms` can
+            // be up to a minute old.
             return Some(if today > now_ms + 60_000 {
                 today - DAY_MS
             } else {

@@ -14,7 +14,7 @@ pub(crate) struct Line<'a> {
     pub(crate) class: &'a str,
     /// One value for each step, oldest first.
     pub(crate) values: &'a [Option<f64>],
-    /// The name and the figure in the caption.
+    /// The name and the value that the caption shows.
     pub(crate) caption: (&'a str, String),
 }
 

@@ -122,8 +122,8 @@ impl Index {
         self.write(segment, &mut written.packer)
     }
 
-    /// Stores the size of the segment's checkpoint in `checkpoint_bytes`. Returns the size that a snapshot at the
-    /// segment's end would have.
+    /// Returns the size that a snapshot at the segment's end would have. Also updates `checkpoint_bytes` to the size of
+    /// the segment's checkpoint.
     fn record_checkpoint_size(&self, segment: &SealedSegment) -> u64 {
         let snapshot_bytes = segment.snapshot_bytes();
         self.checkpoint_bytes
@@ -141,8 +141,8 @@ impl Index {
         )
     }
 
-    /// Replaces all segments up to the log entry `at` with one snapshot. `at` must be the last entry of a segment.
-    /// `unsaved` supplies the sealed segments that are not on disk yet.
+    /// Replaces the index's segment files up to the log entry `at` with one snapshot. `at` must be the last entry of a
+    /// segment. `unsaved` holds the complete segments that are not on disk yet.
     pub(crate) fn cut_at(
         &self,
         at: LogId,

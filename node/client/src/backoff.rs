@@ -24,7 +24,7 @@ impl Backoff {
         }
     }
 
-    /// Returns how long to wait before the next retry, and doubles the step.
+    /// Returns a random delay for the next retry, between half of `step` and `step`. Then doubles `step`, up to `max`.
     pub(crate) fn next(&mut self) -> Duration {
         let step = self.step;
         self.step = (step * 2).min(self.max);
@@ -32,7 +32,7 @@ impl Backoff {
         step / 2 + Duration::from_nanos(self.outside.random_u64() % half_ns.max(1))
     }
 
-    /// Resets the step to `backoff_min`, after a success.
+    /// Resets the retry delay to `backoff_min`, after a success.
     pub(crate) fn reset(&mut self) {
         self.step = self.min;
     }

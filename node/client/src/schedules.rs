@@ -108,9 +108,9 @@ impl QueueSchedules {
         self.set_with_declarer(false, name, schedule).await
     }
 
-    /// Like [`Self::set`], but marks the schedule as declared by a worker. The schedule counts as
-    /// [`ScheduleDetails::abandoned`] while no connected worker lists it in its
-    /// [`WorkerInfo`](wiber_protocol::job::WorkerInfo).
+    /// Like [`Self::set`], but for a schedule that belongs to a worker. Workers list their schedules in
+    /// [`WorkerInfo`](wiber_protocol::job::WorkerInfo). While no connected worker lists this one, it is reported as
+    /// [`ScheduleDetails::abandoned`].
     pub async fn declare(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
         self.set_with_declarer(true, name, schedule).await
     }

@@ -210,8 +210,8 @@ impl Inner {
             Some(Reply::Refused { .. }) => TopicError::Rejected(explain_answer(line)),
             _ => return self.judge_failure(line),
         };
-        // If an earlier attempt got no definite answer, report the outcome as unknown. That attempt can still reach the
-        // node later, and succeed if the cause of this refusal is gone by then.
+        // This attempt was refused, but an earlier unanswered attempt could still reach the node and succeed. If there
+        // was one, report the outcome as unknown.
         Outcome::Done(Err(if may_be_made {
             TopicError::Unknown(error.to_string())
         } else {

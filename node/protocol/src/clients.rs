@@ -57,7 +57,7 @@ pub struct NatsRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NatsMessages {
     pub messages: Vec<NatsMessage>,
-    /// Whether the subscription has only just begun, or has left messages out.
+    /// Whether messages can be missing: the subscription has only just begun, or it has left some out.
     pub has_gap: bool,
 }
 

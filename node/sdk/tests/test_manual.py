@@ -60,8 +60,8 @@ def run(command: str, expected: list[str]) -> None:
     finally:
         print(out.read_text())
     if "venv" in command:
-        # Make the tests' own packages importable in the new virtual environment. The manual tells the user to install
-        # these packages from the registry.
+        # The manual tells the user to install some packages from the registry. Instead, let the new virtual environment
+        # import them from the environment that runs the tests.
         [packages] = Path().glob(".venv/lib/*/site-packages")
         (packages / "tools.pth").write_text(sysconfig.get_path("purelib"))
 

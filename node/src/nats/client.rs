@@ -258,7 +258,7 @@ impl Reader<'_> {
             return Err(Violation::Unknown);
         }
         let (allowed, is_valid) = (self.ingress.session().allow_message(message), is_subject(subject));
-        // Lock the router only if an answer may be needed. Most messages get no answer.
+        // Lock the router only if the client might need an answer, which is rare.
         if allowed.is_err() || !is_valid || options.verbose || options.pedantic {
             let mut router = self.client.hub.router.lock();
             if options.pedantic && subject.split('.').any(|part| matches!(part, "" | "*" | ">")) {

@@ -87,7 +87,8 @@ pub(super) struct GreetedClient<'a> {
     pub client: RegisteredConnection<'a>,
     pub address: SocketAddr,
     pub outbox: Arc<Outbox>,
-    /// Notified at a client's `PING`, if its `CONNECT` said that it accepts further `INFO` lines about cluster changes.
+    /// Notified when the client sends `PING`, but only if the client accepts `INFO` updates about the cluster (as
+    /// declared in its `CONNECT`).
     pub listens: Notify,
     transport: Transport,
     info: Value,

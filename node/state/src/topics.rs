@@ -33,9 +33,9 @@ pub struct Topics {
     /// The topics are boxed, so that unused capacity in the B-tree's nodes wastes little memory.
     by_name: BTreeMap<Arc<str>, Box<Topic>>,
     summary: Summary,
-    /// The topics that changed in the growing segment.
+    /// The topics that have changed since the current index segment began.
     changed: Vec<Arc<str>>,
-    /// Whether topics record why their records are deleted. True from log format 4 on.
+    /// Whether a topic remembers why its records were deleted. True from log format 4 on.
     pub(crate) notes_causes: bool,
     /// The topics that lost records in the current entry. Each value lists the offsets that were deleted from the
     /// middle of the topic. Offsets deleted from the topic's start are not listed.

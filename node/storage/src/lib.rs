@@ -104,11 +104,11 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-// The unit tests compile the in-memory disk's source file as a module. That file imports from `wiber_storage`, and this
-// alias makes those imports resolve.
+// Lets this crate refer to itself as `wiber_storage`. The unit tests include the source file of the in-memory disk as a
+// module, and that file imports from this name.
 //
-// A normal dependency on the in-memory disk would not work. It would implement the trait `Disk` of this crate's regular
-// build, and the test build has its own, distinct `Disk`.
+// A normal dependency on the in-memory disk would not work. It would implement the `Disk` trait of the regular build,
+// which the compiler treats as different from the `Disk` trait of the test build.
 #[cfg(test)]
 extern crate self as wiber_storage;
 #[cfg(test)]

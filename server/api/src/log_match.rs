@@ -16,8 +16,8 @@ pub struct Entries {
     pub count: u64,
 }
 
-/// Returns the known terms of the node's log, oldest first. Terms that the status does not list are taken from the log's
-/// tail.
+/// Returns the known terms of the node's log, oldest first. Terms that are missing from `status.terms` are taken from
+/// the newest log entries (`status.tail`).
 pub fn terms(status: &NodeStatus) -> Vec<TermRun> {
     let listed_from = status.terms.first().map_or(u64::MAX, |run| run.term);
     let mut runs: Vec<TermRun> = Vec::new();
@@ -51,8 +51,8 @@ fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
 /// other node's log and current term.
 fn entries_missing_from(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
     let shared = last_shared_index(&terms(status), log)?.max(status.commit_index);
-    // Entries count as missing only if the log of `status` ends in a term before `term`. If that log ends in `term` and
-    // is longer than `log`, then `status` was merely reported later.
+    // Count entries as missing only if the log in `status` ends in an earlier term than `term`. If it ends in `term`
+    // itself, its extra entries only mean that `status` is the more recent report.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
         first_index: shared + 1,
         count: status.last_log_index - shared,
@@ -74,7 +74,7 @@ pub fn discarded_entries(before: &NodeStatus, after: &NodeStatus) -> Option<Entr
 pub struct ReferenceLog {
     terms: Vec<TermRun>,
     pub last_index: u64,
-    /// The term of this log's node, if that node is the leader.
+    /// If this log is the leader's, the leader's term.
     pub led_term: Option<u64>,
 }
 
@@ -117,8 +117,8 @@ mod tests {
     use super::*;
     use crate::fixture::{at_positions, live_node};
 
-    /// Returns a node with one log entry for each digit of `digits`, starting at index 1. The digit is the entry's
-    /// term. The node reports only its tail, as an older version does.
+    /// Returns a node whose log has one entry per digit of `digits`, starting at index 1. Each digit is its entry's
+    /// term. Like an older version, the node's status lists only its newest entries (`tail`).
     fn node(role: Role, term: u64, digits: &str) -> NodeView {
         let mut node = at_positions(live_node("n1", role, term), [1, 1, 1, digits.len() as u64]);
         let tail = &mut node.status.as_mut().unwrap().tail;

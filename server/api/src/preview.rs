@@ -7,8 +7,8 @@ use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
 
 /// A preview shows at most this many bytes of the body. The same limit applies separately to the headers.
 pub const PREVIEW_BYTES: usize = 400;
-/// A match within this many bytes of the start is visible in a row of the list. For a later match, the preview starts
-/// `VISIBLE_BYTES / 2` bytes before the match.
+/// A row of the list shows about this many bytes of a preview. If the match comes later, the preview starts
+/// `VISIBLE_BYTES / 2` bytes before the match, so that the match is visible.
 const VISIBLE_BYTES: usize = 40;
 /// The preview of a binary body shows this many bytes.
 const BINARY_PREVIEW_BYTES: usize = 16;

@@ -41,7 +41,7 @@ pub(crate) struct PageFeed {
     urgency: Urgency,
     nodes_sent_at: Instant,
     trace_sent_at: Instant,
-    /// When the burst allowance for frames with log positions is full again (`BURST_FRAMES` frames).
+    /// The time from which a full burst (`BURST_FRAMES`) of frames with log positions can be sent again.
     rested_at: Instant,
 }
 

@@ -53,9 +53,10 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Set once a cluster event has explained why the node takes no part in the cluster. Stores `(process id, whether
-    /// the node gave the reason itself, standing)` as of that event. If any of these values changes, a new event is
-    /// listed.
+    /// Prevents repeating the cluster event that explains why the node takes no part in the cluster.
+    ///
+    /// Holds `(process id, whether the node gave the reason itself, standing)` as of that event. A new event is listed
+    /// only if one of these changes.
     explained: Option<(u32, bool, Standing)>,
 }
 
@@ -80,7 +81,8 @@ impl TrackedNode {
         }
     }
 
-    /// Returns false if the node has sent this event before.
+    /// Remembers `event` as the node's newest trace event, and returns true. Returns false instead if the node has sent
+    /// it before.
     fn advance_trace(&mut self, event: &TraceEvent) -> bool {
         let (epoch, seq) = self.last_trace;
         let is_new = event.epoch != epoch || event.seq > seq;
@@ -276,7 +278,8 @@ impl ViewBuilder {
             removed: std::mem::take(&mut self.removed),
             ..Change::default()
         };
-        // If any node is due, send all changed nodes. Otherwise the browsers would show reports from different moments.
+        // If it is time to send one node's change, send the changes of all nodes. Otherwise the browsers would show
+        // reports from different moments.
         let is_due = |node: &TrackedNode| node.throttle.next_send_time(now).is_some_and(|due| due <= now);
         if self.nodes.iter().any(is_due) {
             for node in self

@@ -37,7 +37,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct JobQuery {
-    /// A job is stored once per id within ten minutes, so a repeat only waits again. Without an id, the gateway makes one.
+    /// The id of the job. A request that repeats an id within ten minutes stores no new job, and only waits for the
+    /// first job's result. If omitted, the gateway generates an id.
     #[schemars(with = "Option<MessageId>")]
     id: Option<String>,
     /// The key of the job: any text of 1 to 256 bytes.

@@ -225,7 +225,8 @@ pub(crate) struct Route {
     pub(crate) path: String,
     /// The lowest role that may use the route.
     pub(crate) role: UserRole,
-    /// For a derived server function, the method and the path of the route that answers it.
+    /// Set if this route is a server function that was derived from a REST route. Holds the method and the path of that
+    /// REST route.
     pub(crate) rest: Option<(Method, String)>,
     /// The name of the server function that is derived from this route.
     pub(super) function: Option<String>,
@@ -234,7 +235,8 @@ pub(crate) struct Route {
     /// The module that contains the route's function in generated clients.
     pub(super) tag: &'static str,
     pub(super) section: Section,
-    /// For a route in the section "Other ways": the request that most programs use instead of this route.
+    /// Set for the routes in the documentation's section "Other ways". Names the request that most programs use
+    /// instead.
     pub(super) usual: Option<&'static str>,
     pub(super) summary: &'static str,
     pub(super) details: &'static str,

@@ -25,16 +25,19 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Once a frame reaches this size, no further change is added to it. The size is half of `MAX_RELAYED_BYTES`, which
 /// leaves room for the frame's last change and its header.
 const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
-/// Maximum number of gateways that one frame asks for a listing of their seats. Further gateways are asked later.
+/// A gateway can ask others for their full list of presence entries. One frame asks at most this many gateways; the
+/// rest are asked later.
 const MAX_LISTING_REQUESTS: usize = 64;
-/// Maximum size of the unsent changes. Beyond this size, all of them are dropped. The other gateways notice the loss
-/// and ask for a listing.
+/// Maximum size of the unsent changes. Beyond this size, all of them are dropped. The other gateways notice the loss,
+/// and ask this gateway for its full list of who is present.
 const MAX_UNSENT_BYTES: usize = 8 << 20;
-/// Typing events are dropped while this many bytes of changes or notices wait, because they would arrive too late.
+/// Typing events are dropped while this many bytes of changes or notices are queued. Behind such a backlog, they would
+/// arrive too late.
 const TYPING_DROP_THRESHOLD_BYTES: usize = 1 << 20;
-/// Maximum size of the waiting notices, and of the seats of one other gateway. Further ones are left out, with a warning.
+/// A size limit that applies separately to the unsent notices, and to each other gateway's presence entries. Anything
+/// beyond it is left out, with a warning.
 const MAX_KEPT_BYTES: usize = 128 << 20;
-/// The estimated size of a seat in the maps, without its texts.
+/// The estimated memory of one presence entry (seat) in the maps, not counting its strings.
 const SEAT_BYTES: usize = 300;
 
 /// One socket of a user.
@@ -83,7 +86,7 @@ pub(super) enum NoticeKind {
 pub(super) struct Frame {
     gateway: u64,
     number: u64,
-    /// The gateways that the sender asks for a listing of their seats.
+    /// The gateways that the sender asks for their full list of who is present.
     wants: Vec<u64>,
     changes: Vec<Change>,
 }
@@ -91,12 +94,12 @@ pub(super) struct Frame {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Change {
-    /// The number of a seat, its channel and its socket.
+    /// A socket is present in a channel: `(number of this presence entry, channel, socket)`.
     Join(u64, String, SocketIdentity),
     Leave(u64),
-    /// The channel, the socket and its data.
+    /// A typing event: the channel, the socket of the user who types, and the event's data.
     Typing(String, SocketIdentity, String),
-    /// Begins a listing. A `Join` for each of the sender's seats follows before the listing ends.
+    /// Begins a full list of the sender's presence entries (seats). One `Join` per seat follows, and then `EndListing`.
     BeginListing,
     EndListing,
 }
@@ -112,7 +115,7 @@ enum Completeness {
     Complete,
     /// A frame is missing.
     Incomplete,
-    /// The gateway is sending a listing of all its seats, and no frame has been missed since the listing began.
+    /// The gateway is sending its full list of who is present, and no frame has been missed since the list began.
     Listing,
 }
 
@@ -121,18 +124,22 @@ struct Peer {
     last_frame: u64,
     heard: Instant,
     knowledge: Completeness,
-    /// The number of listings that have begun.
+    /// How often this gateway has begun to send its full list of who is present.
     listings: u64,
-    /// The gateway's seats, by seat number. Each seat is stored with the value that `listings` had at the seat's last
-    /// `Join`. When a listing ends, a seat with an older value was missing from that listing, and is removed.
+    /// The gateway's seats, by seat number. A seat is one socket's presence in one channel.
+    ///
+    /// The second value is what `listings` was when the gateway last announced the seat with a `Join`. After the
+    /// gateway has listed all its seats, an outdated value shows that the seat was not in the list, so the seat is
+    /// removed.
     seats: BTreeMap<u64, (Seat, u64)>,
     bytes: usize,
 }
 
-/// The seats of all gateways, and the pending notices about them for this gateway's sockets.
+/// Who is present in which channel, across all gateways. Also holds the join and leave notices that this gateway's
+/// sockets have yet to get.
 #[derive(Default)]
 struct Channels {
-    /// The key is the channel, the gateway and the number of the seat.
+    /// The presence entries (seats), keyed by `(channel, gateway, seat number)`.
     seats: BTreeMap<(Arc<str>, u64, u64), Arc<SocketIdentity>>,
     notices: Vec<(Seat, NoticeKind)>,
     notice_bytes: usize,
@@ -224,7 +231,8 @@ pub(super) struct Presence {
     /// Changes, as JSON.
     unsent: VecDeque<String>,
     unsent_bytes: usize,
-    /// During a listing, the number of the last listed seat.
+    /// While this gateway sends the other gateways its full list of presence entries (seats): the number of the last
+    /// one sent.
     listed: Option<u64>,
 }
 
@@ -236,7 +244,7 @@ impl Presence {
         }
     }
 
-    /// Adds a seat, and returns its number.
+    /// Records that the socket `who` is present in `channel`. Returns the number of this presence entry (seat).
     pub(super) fn join(&mut self, channel: &str, who: &Arc<SocketIdentity>) -> u64 {
         self.last_seat += 1;
         let (number, seat) = (self.last_seat, Seat::new(channel, who.clone()));
@@ -275,8 +283,10 @@ impl Presence {
         std::mem::take(&mut self.channels.notices)
     }
 
-    /// Queues a change. If there are no other gateways, or too many bytes are unsent, drops this change and all queued
-    /// changes instead. It then skips a frame number, so that other gateways notice the loss.
+    /// Queues a change for the other gateways.
+    ///
+    /// If there are none, or the queue is too large, the change and the whole queue are dropped. A frame number is then
+    /// skipped, so that receivers notice the loss.
     fn send(&mut self, change: impl FnOnce() -> Change) {
         if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
             (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);
@@ -328,8 +338,8 @@ impl Presence {
     }
 
     pub(super) fn receive(&mut self, frame: Frame, now: Instant) {
-        // Ignore this gateway's own frames. It receives one if a node passes on a late frame of its previous
-        // connection.
+        // Ignore frames that this gateway sent itself. One can come back after a reconnect, if a node forwards it late
+        // from the old connection.
         if frame.gateway == self.gateway {
             return;
         }

@@ -31,7 +31,7 @@ pub(crate) type TextRule = (&'static str, fn(&str) -> bool);
 pub(crate) trait FromParams: Sized {
     /// The names of all parameters that the type accepts.
     const NAMES: &'static [&'static str];
-    /// Whether unknown parameters are ignored. The simple routes ignore them, all others reject them.
+    /// Whether unknown parameters are ignored instead of rejected.
     const IGNORES_UNKNOWN: bool = false;
     /// Whether an empty body counts as `{}`.
     const IS_OPTIONAL: bool = false;

@@ -25,25 +25,27 @@ use wiber_protocol::{
 use super::{TraceExcerpt, roster::Roster};
 
 const RETENTION_US: i64 = 600_000_000;
-/// Maximum number of the newest events. Older ones are thinned.
+/// How many of the newest events are all kept. Of older events, only a sample is kept.
 const MAX_RECENT_EVENTS: usize = 40_000;
 const WINDOW_US: i64 = 5_000_000;
-/// Maximum number of events that thinning keeps per window, for all nodes together.
+/// Older events are thinned out to a sample. This is the most events that the sample keeps per `WINDOW_US`, for all
+/// nodes together.
 const MAX_EVENTS_PER_WINDOW: usize = 330;
-/// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
+/// Maximum size of the whole sample of older events: enough for ten minutes. Beyond it, the oldest are dropped.
 const MAX_THINNED_EVENTS: usize = 40_000;
-/// Maximum number of older events of [`EventClass::Change`]. The same limit applies to [`EventClass::Ballot`]. Beyond
-/// the limit, the oldest events are dropped. These events never expire by age, so that the current leader's election
-/// can be replayed however long ago it was.
+/// How many old events of [`EventClass::Change`] are kept, and separately how many of [`EventClass::Ballot`]. Beyond
+/// this limit, the oldest are dropped.
+///
+/// These events never expire by age, so that the current leader's election can always be replayed.
 const MAX_RARE_EVENTS: usize = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventClass {
-    /// A role, a vote, a fault, or a node's first append or commit of a term.
+    /// A change of role, a vote, a fault, or a node's first append or first commit in a term.
     Change,
     /// An RPC message of an election. Nodes in a minority repeat these messages for as long as they have no leader.
     Ballot,
-    /// A heartbeat, or the request of a read.
+    /// An RPC message for a heartbeat, or for a read (Raft's `ReadIndex`).
     Routine,
     Traffic,
 }
@@ -67,7 +69,7 @@ struct EventSource {
     ahead_us: i64,
     append_term: u64,
     commit_term: u64,
-    /// The window that is being thinned, and how many of its events were kept.
+    /// `(time window, events kept from it so far)`, for the window whose events are being thinned out to a sample.
     window: (i64, usize),
 }
 
@@ -95,7 +97,8 @@ pub(crate) struct TracePage {
     newest_us: Option<i64>,
     /// Whether the period has more events than the answer. Without `around_us`, the answer has the newest ones.
     truncated: bool,
-    /// Before this time, the gateway has dropped heartbeats and a part of the traffic. `null` if it has dropped nothing.
+    /// Events older than this time are incomplete: the gateway has dropped the heartbeats and some of the other
+    /// traffic. `null` if it has dropped nothing.
     thinned_before_us: Option<i64>,
 }
 
@@ -202,8 +205,8 @@ impl Archive {
         queue.push_back(kept);
     }
 
-    /// Decides whether thinning keeps an event. Each node gets an equal share of `MAX_EVENTS_PER_WINDOW`. Counts the
-    /// event towards its node's share, and returns `false` if that share is used up.
+    /// Decides whether an old event stays in the sample that the archive keeps. Each node gets an equal share of
+    /// `MAX_EVENTS_PER_WINDOW`. Counts the event towards that share, and returns `false` if the share is used up.
     fn admit_to_window(&mut self, kept: &ArchivedEvent) -> bool {
         let share = MAX_EVENTS_PER_WINDOW / self.sources.len();
         let window = kept.at_us.div_euclid(WINDOW_US);

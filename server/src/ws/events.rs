@@ -161,7 +161,8 @@ fn parse_id(id: &str) -> Option<(SubscribeStart, Origin)> {
     Some((start, Origin { cluster, log_index }))
 }
 
-/// Encodes a frame as a server-sent event that is named after the frame. `fields` contains additional lines for the event.
+/// Encodes a frame as a server-sent event. The event's name is the frame's `event` field. `fields` holds extra lines to
+/// append.
 fn encode_named_event(frame: &Frame, fields: &str) -> Bytes {
     let data = serde_json::json!(frame);
     let name = data["event"].as_str().unwrap_or_default();
@@ -208,9 +209,10 @@ impl Writer {
         encode_named_event(&frame, &format!("retry: {RETRY_MS}\n{id}"))
     }
 
-    /// Returns the stream's final event, which says that the cluster was replaced. If the stream has not sent an event
-    /// id yet, this event carries an id of the old cluster. An `EventSource` then reconnects with that id, gets 410,
-    /// and stops retrying.
+    /// Returns the stream's final event, which says that the cluster was replaced.
+    ///
+    /// An `EventSource` stops retrying only if it reconnects with an id of the old cluster, and so gets 410. If the
+    /// stream has sent no id yet, this event therefore carries one.
     fn ended_event(&self) -> Bytes {
         let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
         encode_named_event(&Frame::cluster_replaced(), &id.unwrap_or_default())

@@ -178,7 +178,7 @@ fn a_node_that_is_cut_off_does_not_say_where_a_topic_ends() {
         other.write_all(b"PUB t hi\n").unwrap();
         (other.read_exact(&mut answer).is_ok() && answer == *b"OK").then_some(())
     });
-    // Retry, because on a busy machine the majority may answer too late.
+    // Retry, because on a busy machine the gateway can time out while it waits for a majority of the nodes.
     wait_for("a socket that starts behind the record", TIMEOUT, || {
         (Socket::open(home.port, "/live/records/t").json()["next_offset"].as_u64() > Some(1)).then_some(())
     });

@@ -20,8 +20,8 @@ const MAX_KEYS_IN_WARNING: usize = 3;
 pub(crate) struct Comparison {
     /// The keys whose values differ, at most `STATUS_DIFFERENCES`. Retention and limits come first.
     pub differences: Vec<Difference>,
-    /// The configuration keys where this node is an outlier: at least as many members use some other value as use this
-    /// node's value.
+    /// The configuration keys on which this node is an outlier: some other value is at least as common among the
+    /// members as this node's value.
     pub own_keys: Vec<String>,
 }
 

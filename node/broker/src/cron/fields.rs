@@ -7,7 +7,7 @@ use chrono::{Datelike as _, NaiveDate};
 /// `(field name, lowest value, highest value, names of the values separated by spaces)`.
 pub(super) type Field = (&'static str, u32, u32, &'static str);
 
-/// The six fields, in order. Sunday is 0 or 7, but only 0 in the NATS dialect.
+/// The six fields of a cron expression, in order. Sunday can be written as 0 or 7, but the NATS dialect accepts only 0.
 pub(super) const FIELDS: [Field; 6] = [
     ("second", 0, 59, ""),
     ("minute", 0, 59, ""),

@@ -155,9 +155,10 @@ impl StreamTarget {
         Ok(draft)
     }
 
-    /// Checks a message of an atomic batch. `earlier` has the subjects of the batch's previous messages. Fails if an
-    /// expectation or a rollup covers one of those subjects. Both refer to the stream as it was before the batch, so
-    /// they would miss the earlier messages.
+    /// Checks a message of an atomic batch. `earlier` has the subjects of the batch's previous messages.
+    ///
+    /// Fails if a `Nats-Expected-*` or `Nats-Rollup` header covers one of those subjects. Such headers refer to the
+    /// stream as it was before the batch, so they would overlook the earlier messages.
     pub(crate) fn check_in_batch<'a>(
         &self,
         draft: MessageDraft<'a>,
@@ -261,8 +262,8 @@ impl StreamTarget {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // Raise the message's TTL to at least the TTL of the stream's delete markers. A message can expire without
-            // leaving a marker, so the message itself must stay long enough for a watcher to see it.
+            // A watcher must have time to see this message, because it can expire without leaving a delete marker. So
+            // raise its TTL to at least the TTL of the stream's delete markers.
             if let Some(least) = self
                 .config
                 .delete_marker_ttl_seconds()

@@ -25,9 +25,9 @@ pub(crate) enum ElectionCause {
     First,
     /// This node has heard no leader since its process started.
     NoLeaderSinceStart,
-    /// This node has heard no leader of `term`.
+    /// This node has not heard from any leader in `term`.
     NoWinner { term: u64 },
-    /// The election timeout passed, and nothing more is known.
+    /// The election timeout expired. No more specific cause is known.
     Timeout,
     /// The leader has been silent for several election timeouts, and this node has reached no majority in that time.
     Outage { leader: RaftId, silence: Elapsed },

@@ -58,8 +58,8 @@ impl Replica {
                     .link_to(&member)
                     .connected()
                     .is_some_and(|connected| connected.max_frame_version() >= FOLLOWERS_READ_FRAMES);
-                // A `FollowersRead` also confirms to the leader that it still leads, just like an answer to a
-                // heartbeat. So send that request only if this node would accept a heartbeat from this leader.
+                // The leader counts a `FollowersRead` as a confirmation of its leadership, like an answer to a
+                // heartbeat. So send one only if this node would accept a heartbeat from this leader.
                 let request = if is_understood
                     && self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()

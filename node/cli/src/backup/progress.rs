@@ -1,5 +1,5 @@
-//! Tracks the progress of a continuous backup: where it continues, how far a restore would get, and whether a new base is
-//! due.
+//! Tracks the progress of a continuous backup: where it continues, how far a restore would get, and whether a new full
+//! copy (base) is due.
 
 use std::time::Duration;
 
@@ -12,12 +12,15 @@ use super::{
 };
 use crate::output::warn;
 
-/// A restore must read all pieces after its base. To limit that work, a new base is taken after this time, or when the
-/// pieces are larger than both the base and [`MIN_BYTES_FOR_NEW_BASE`].
+/// A backup consists of a full copy (the base) and files with the later log entries (pieces). A restore must read all
+/// of these pieces.
+///
+/// To limit that work, a new base is taken after this time. It is taken sooner if the pieces together outgrow both the
+/// base and [`MIN_BYTES_FOR_NEW_BASE`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const MIN_BYTES_FOR_NEW_BASE: u64 = 256 << 20;
-/// At most this many pieces are remembered after a failed upload. They are remembered for later deletion, because the
-/// upload could have stored them anyway. Further pieces are forgotten, and the next start finds them in the store.
+/// The maximum number of failed uploads to remember. A failed upload could still have stored its file, which must then
+/// be deleted later. Files beyond this limit are found in the store at the next start.
 const MAX_FAILED_UPLOADS: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
@@ -26,23 +29,24 @@ pub(super) fn micros(time: Duration) -> i64 {
 
 pub(super) struct Progress {
     pub catalog: Catalog,
-    /// `(last backed-up entry, its checksum)`. The entry is either stored already, or part of the base that is being taken.
-    /// `None` until a base has begun.
+    /// The last log entry that the backup covers, and its checksum. The entry is either stored already, or part of the
+    /// full copy (base) that is being taken. `None` until the first base has begun.
     pub position: Option<(Moment, Option<u32>)>,
-    /// The stored pieces have no gap from this log index on. They become restorable once a base ends at or after this
-    /// index.
+    /// From this log index on, the backup has no gap. These entries can be restored once the backup also has a base (a
+    /// full copy of the state) that ends at or after this index.
     pub unbroken_from: u64,
-    /// The last entry of the newest base that this writer has begun.
+    /// The last log entry in the newest base (a full copy of the state) that this backup writer has started to store.
     pub base_index: u64,
-    /// Set while a new base is needed because a file was lost. Lists the files of the broken bases, which are deleted once
-    /// the new base is stored.
+    /// Set while a lost file forces the backup to take a new full copy (base). Lists the files of the broken bases,
+    /// which are deleted once the new one is stored.
     pub mending: Option<Vec<String>>,
     /// Set while the store cannot be checked. Holds the time that the backup had reached when the checks began to fail.
     unchecked_from_us: Option<i64>,
-    /// Like `unchecked_from_us`, but set while a needed file cannot be read.
+    /// Set while a file that the backup needs cannot be read. Holds the time that the backup had reached when the reads
+    /// began to fail.
     unread_from_us: Option<i64>,
-    /// The pieces whose upload or deletion has failed. They could still exist in the store, so they are deleted when
-    /// the other pieces of their age expire.
+    /// The backup files whose upload or deletion has failed. They could still exist in the store, so they are deleted
+    /// when other files of the same age expire.
     doubtful: Vec<ListedPiece>,
 }
 
@@ -68,8 +72,8 @@ fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<Stri
 }
 
 impl Progress {
-    /// Finds the entry after which the backup continues. If a file is bad, the backup begins with a new base. `bad_key` is
-    /// the key of a file that is known to be missing or damaged.
+    /// Finds the log entry after which the backup continues. If a file is missing or damaged, the backup starts over
+    /// with a new full copy (base). `bad_key` names a file that is already known to be bad.
     pub(super) fn resume(store: &Store, mut catalog: Catalog, bad_key: Option<String>) -> Self {
         let has_lost_files = bad_key.is_some();
         let mut mending = bad_key.as_ref().map(|key| {
@@ -138,7 +142,8 @@ impl Progress {
         self.position.is_some_and(|(at, _)| at.index >= self.base_index)
     }
 
-    /// Stores the restorable position in the catalog, for the next write of the head.
+    /// Notes in the catalog how far a restore would get. The value is saved with the next write of the backup's head
+    /// file.
     pub(super) fn update_extent(&mut self) {
         self.catalog.extent.newest = self.restorable_position().or(self.catalog.extent.newest);
     }

@@ -1,5 +1,5 @@
-//! Tests that commands never switch to a foreign cluster, and that running readers report a restored cluster or a topic
-//! whose offsets began again.
+//! Tests that commands never switch to a different cluster. Also tests that a running reader reports it when its
+//! cluster is restored from a backup, or when its topic's offsets start over.
 
 use std::{
     fs,

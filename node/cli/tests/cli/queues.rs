@@ -117,7 +117,8 @@ fn dead_jobs_are_named_by_their_own_offsets_and_a_new_group_mentions_those_that_
     for key in ["a", "b", "c", "d", "e"] {
         cluster.ok(&format!("pub --queue q --key {key} job"));
     }
-    // Let only the first job succeed, so that each dead letter's offset differs from the offset of its job.
+    // Let only the first job succeed. The other jobs become dead letters, and each then has a different offset there
+    // than it had in the queue.
     let running = worker(&cluster, "--parallel 1", "[ $WIBER_OFFSET = 1 ]");
     await_count(&cluster, "dead", 4);
     drop(running);
@@ -155,8 +156,8 @@ async fn the_wait_for_a_delayed_job_ends_when_that_is_cancelled_or_dead() {
     cluster.ok("pub --queue q --id off --delay 1h job");
     let awaited = client.result_of("q", "off");
     let cancel = async {
-        // Poll with a second wait until that wait reports "is delayed". By then, `awaited` has also had time to see
-        // that the job is delayed.
+        // Start a second wait for the same job, and repeat it until it reports "is delayed". By then, the first wait
+        // (`awaited`) has also had time to see the delay.
         while !client
             .result_of("q", "off")
             .wait(Duration::from_secs(1))
@@ -294,7 +295,7 @@ async fn the_loop_drops_a_cancelled_handler_before_the_next_job_of_its_key_start
     struct Guard(mpsc::Sender<String>, u64);
     impl Drop for Guard {
         fn drop(&mut self) {
-            // Ignore the error, because the second job ends after the test.
+            // Sending can fail, because the second job's guard is dropped only when the test is over.
             drop(self.0.try_send(format!("end {}", self.1)));
         }
     }

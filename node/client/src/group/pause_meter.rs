@@ -38,7 +38,7 @@ impl Moment {
             .duration_since(earlier.of_machine.1)
             .unwrap_or_default();
         let suspended = by_date.saturating_sub(self.of_machine.0 - earlier.of_machine.0);
-        // Round down to whole seconds, because a smaller difference between the clocks counts as noise.
+        // Count only whole seconds of suspension. A smaller difference between the two clocks is noise.
         self.of_runtime - earlier.of_runtime + Duration::from_secs(suspended.as_secs())
     }
 }

@@ -1,7 +1,8 @@
-//! The positions of the tails of one connection. Turns a node's lines into events and commands, without I/O.
+//! Tracks the position of each subscription (tail) of one connection. Turns a node's lines into events and commands,
+//! without I/O.
 //!
-//! An `ORIGIN` is sent before and after each `SUBSCRIBE`, because the topic can be recreated just before the node
-//! starts the subscription.
+//! A topic can be deleted and recreated just before the node starts a subscription. To detect that, `ORIGIN` asks when
+//! the topic was created, both before and after each `SUBSCRIBE`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,8 +22,8 @@ pub(super) struct TailState {
     next_offset: u64,
     origin: Origin,
     applied_index: u64,
-    /// The sequence number of the tail's current `SUBSCRIBE`, or 0 if none was sent on this connection. Answers to the
-    /// tail's earlier `SUBSCRIBE` commands are ignored.
+    /// The sequence number of this subscription's current `SUBSCRIBE`, or 0 if none was sent on this connection.
+    /// Answers to its earlier `SUBSCRIBE` commands are ignored.
     attempt: u64,
     phase: Phase,
     tell: Box<dyn Fn(TailEvent) + Send>,
@@ -33,7 +34,7 @@ enum Phase {
     /// The subscription has not started yet. Any lines for the topic still belong to an earlier subscription.
     Starting,
     Live,
-    /// Like `Starting`, but the tail has already received a `Disconnected` event.
+    /// Like `Starting`, but the subscriber has already received a `Disconnected` event.
     Lost,
 }
 
@@ -57,8 +58,8 @@ impl TailState {
 enum PendingCommand {
     Origin,
     Subscribed,
-    /// The `ORIGIN` that follows a `SUBSCRIBE`. Contains the origin that was known before the subscription delivered
-    /// any record, for comparison with the answer.
+    /// The `ORIGIN` that follows a `SUBSCRIBE`, to check that the topic was not recreated. Its answer is compared with
+    /// this value, which was known before the subscription delivered any record.
     Confirmation(Box<Origin>),
 }
 
@@ -70,7 +71,7 @@ pub(super) struct Positions {
     /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
     awaited: VecDeque<Option<(PendingCommand, Arc<str>, u64)>>,
     last_attempt: u64,
-    /// Whether a tail's `SUBSCRIBE` is postponed until [`Self::subscribe_rest`] runs. This happens if the topic was
+    /// Whether some `SUBSCRIBE` is postponed until [`Self::subscribe_rest`] runs. This happens when a topic was
     /// recreated, but the node lags and still has the old topic.
     pub has_postponed: bool,
     /// The commands to send.
@@ -99,8 +100,8 @@ impl Positions {
         self.subscribe_rest();
     }
 
-    /// Sends `Disconnected` to each tail that has not received it for this outage. If `repeats` is true, sends it to
-    /// all tails.
+    /// Sends `Disconnected` to each subscription, once per outage. If `repeats` is true, sends it even to those that
+    /// already got it.
     pub(super) fn on_disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
         (self.node, self.awaited, self.out) = Default::default();
         for tail in self.tails.values_mut() {

@@ -232,7 +232,8 @@ async fn held_back_records_survive_a_lost_connection() {
         conn.expect("SUBSCRIBE a.*").await;
         conn.send(&format!("OK subscribed a.* after 1\n{}", at(2, 1000)))
             .await;
-        // Record 3 was published more than the hold time after record 2, so the client delivers record 2 at once.
+        // The client holds records back briefly to sort them. Record 3 is so much newer than record 2 that the client
+        // stops holding record 2, and delivers it at once.
         conn.send(&at(3, 2000)).await;
         drop(conn);
         let mut conn = node.accept().await;
@@ -308,7 +309,7 @@ async fn a_silent_node_gets_a_ping_before_the_subscription_changes_to_another() 
     tokio::join!(script, events);
 }
 
-/// The node is alive and sends no records, because its disk is full or it has no leader.
+/// The node in this test is alive but sends no records, as if its disk were full or it had no leader.
 #[tokio::test]
 async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
     const UP_TO_DATE_CHECK: &str = "READ t --last 0 --strong";

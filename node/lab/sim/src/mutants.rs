@@ -60,8 +60,8 @@ fn needs_format_2(mutant: Mutant) -> bool {
     )
 }
 
-/// Returns the faults that expose the mutant, and the longest pause between faults. Returns `None` if a dedicated
-/// scenario or test exposes the mutant.
+/// Returns the faults that reveal a deliberately injected bug (mutant), and the longest pause between faults. Returns
+/// `None` if the bug has its own scenario or test instead.
 fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
     Some(match mutant {
         Mutant::NoFsyncBeforeAck | Mutant::VoteNotSynced => {
@@ -157,7 +157,7 @@ fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
     })
 }
 
-/// Returns the pairs that expose the mutant with `--pairs`.
+/// Returns the pairs of features that reveal this deliberate bug (mutant) in a simulation with `--pairs`.
 fn exposing_pairs(mutant: Mutant) -> Option<&'static [Pair]> {
     use Feature::{
         Cancel, FullDisk, HeldKeys, Join, Limits, Order, Priority, Replace, Signal, Step, Timeout, Unique,

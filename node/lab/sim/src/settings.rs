@@ -22,7 +22,7 @@ use crate::{
 pub(crate) enum Nats {
     /// NATS clients replace most other clients.
     Clients,
-    /// Like `Clients`, with the clients for the stream features of log format 3.
+    /// Like `Clients`, plus clients that use the stream features of log format 3.
     Shop,
     /// Like `Clients`. In addition, after the other faults have ended, one follower is made unable to write.
     StuckFollower(StuckCause),
@@ -34,7 +34,7 @@ pub(crate) enum Nats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tasks {
     Plain,
-    /// The log begins in format 4.
+    /// The log begins in format 4, and switches to a later format during the run.
     WithSwitch,
     /// An operator also deletes the queue, and declares it again.
     WithDeletions,
@@ -45,8 +45,8 @@ pub(crate) enum Tasks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweeps {
     Usual,
-    /// Even cancelling a few children or deleting a small queue takes several entries. A real node needs several
-    /// entries only for thousands of jobs.
+    /// Very little work per log entry: even cancelling a few child jobs or deleting a small queue takes several
+    /// entries. In production, that takes thousands of jobs.
     Tiny,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Settings {
     /// Whether all wall clocks are a minute ahead from the start.
     pub clocks_are_ahead: bool,
     pub retention: Retention,
-    /// The node whose `cluster.yaml` has a shorter retention.
+    /// The node whose `cluster.yaml` is outdated, and sets a shorter retention than the other nodes' files.
     pub stale_node: Option<usize>,
     pub window: WindowLimits,
     /// The injector picks faults from this list at random. A fault that is listed several times is picked more often.
@@ -71,25 +71,26 @@ pub(crate) struct Settings {
     pub format_2_after: Option<Duration>,
     /// The cluster's initial log format.
     pub first_log_format: u32,
-    /// When an operator switches a log in format 3 or later to the newest format, counted from the first fault.
+    /// How long after the first fault an operator switches the log to the newest format. Applies to logs in format 3 or
+    /// later.
     pub switches_after: Option<Duration>,
     /// When the workers start. They replace most other clients. `None` if there are no workers.
     pub workers_after: Option<Duration>,
-    /// The delay until the queue clients trigger the switch to log format 4. They replace most other clients. `None` if
-    /// the simulation has no queue clients.
+    /// If set, queue clients replace most other clients. After this delay, they trigger the switch to log format 4.
     pub queues_after: Option<Duration>,
-    /// Whether the queues' groups get lanes and limits.
+    /// Whether the queues get limits and lanes (subqueues by key, which take turns).
     pub has_lanes: bool,
     /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
     pub has_priorities: bool,
     /// If set, clients that refer to jobs by id replace most other clients.
     pub tasks: Option<Tasks>,
-    /// If set, clients that use steps and children replace most other clients.
+    /// If set, most clients are replaced by ones whose jobs have stored steps and child jobs.
     pub steps: Option<Sweeps>,
-    /// The pairs of features to test. If there are any, their clients replace the clients that use steps.
+    /// The pairs of features to test together. If there are any, their clients run instead of the clients for `steps`.
     pub pairs: Vec<Pair>,
     pub max_ended_jobs: u64,
-    /// Whether leaders crash at the steps of cleaning.
+    /// Whether leaders crash at the steps of log cleaning, which copies records that are still needed out of old
+    /// entries.
     pub interrupts_cleaning: bool,
 }
 
@@ -156,8 +157,8 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // The same pairs recur every `SEEDS_FOR_ALL_PAIRS` seeds; call that a round. Add the round's number, so that
-        // three consecutive rounds test each pair with all three choices of log formats.
+        // The same feature pairs recur in rounds of `SEEDS_FOR_ALL_PAIRS` seeds. Adding the round's number changes the
+        // log formats from round to round, so three rounds test each pair with all three choices.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
@@ -179,8 +180,8 @@ impl Settings {
         self.first_log_format == NEWEST_LOG_FORMAT || self.switches_after.is_some()
     }
 
-    /// Returns the settings of a simulation with `--restore-queue`. With tiny sweeps, deleting even a small queue takes
-    /// many log entries.
+    /// Returns the settings of a simulation with `--restore-queue`. Most seeds use `Sweeps::Tiny`, so that deleting
+    /// even a small queue takes many log entries.
     pub(crate) fn with_restores(seed: u64) -> Self {
         let mut settings = Self::without_nats(seed);
         settings.use_steps(if seed % 4 == 3 {
@@ -196,8 +197,8 @@ impl Settings {
         (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());
     }
 
-    /// Selects NATS clients. The clients of log format 2 are not started, although the first stream switches the log to
-    /// that format.
+    /// Selects NATS clients. Their first stream switches the log to format 2, but the clients that test that format are
+    /// still not started.
     pub(crate) fn use_nats(&mut self, nats: Nats) {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
@@ -253,11 +254,13 @@ impl Settings {
             .map(Duration::from_secs);
         let mut retention = random_retention(&dice);
         if format_2_after > Some(Duration::ZERO) {
-            // Use a small size limit, so that retention has already cut the log when the format switches later.
+            // The log format switches during this run. Use a small size limit, so that retention has deleted old
+            // entries by then.
             retention.max_bytes = Some(dice.pick(&[1, 10_000]));
         }
         let interrupts_cleaning = format_2_after.is_some() && dice.permille(500);
-        // Use longer pauses between faults, because cleaning begins only after a node has been the leader for a while.
+        // Use longer pauses between faults, because a node starts to clean the log only after it has been the leader
+        // for a while.
         let fault_pauses_ms: &[u64] = if interrupts_cleaning {
             &[1_500, 3_000]
         } else {
@@ -333,7 +336,8 @@ pub(crate) enum StuckCause {
     CutOff,
 }
 
-/// The log's reserve in [`Nats::FullWorkQueue`]. It is small, so that a few hundred messages can use it up.
+/// The disk space that the log keeps in reserve, in [`Nats::FullWorkQueue`]. It is small, so that a few hundred
+/// messages can use it up.
 pub(crate) const SMALL_RESERVE_BYTES: u64 = 64 << 10;
 
 /// The size limits of an index segment. They are small, so that a simulation has many index segments and retention has

@@ -46,8 +46,8 @@ pub struct GroupLine {
     pub group: String,
     /// The lowest offset that is not acknowledged.
     pub next_offset: u64,
-    /// The number of delivered records at or after `next_offset`. For a group, this includes acknowledged records. For
-    /// a NATS consumer, it does not.
+    /// The number of delivered records at or after `next_offset`. A group counts them even if they are acknowledged. A
+    /// NATS consumer counts only the unacknowledged ones.
     pub outstanding: u64,
     /// The number of records that are not acknowledged.
     pub lag: u64,

@@ -10,9 +10,9 @@ use crate::{
     topic_op::Discard,
 };
 
-/// Maximum number of topics on a page, across all families.
+/// Maximum number of topics on a page, summed over all families (sets of topics with the same name prefix).
 const PAGE_ROWS: usize = 50;
-/// Maximum number of named families. The topics of further families are listed without a family.
+/// The most name prefixes (families) that topics are grouped under. Topics with further prefixes are listed ungrouped.
 const MAX_FAMILIES: usize = 11;
 /// Maximum length of [`Overview::trouble`].
 const MAX_TROUBLE_ROWS: usize = 3;

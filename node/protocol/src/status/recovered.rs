@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The log and the index of a node at its start, before its Raft engine ran.
+/// The state of a node's log and index at startup, before the Raft engine began to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RecoveredLog {

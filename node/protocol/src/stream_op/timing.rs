@@ -5,11 +5,12 @@ use crate::codec::Compact;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     pub life: Life,
-    /// The cluster time when a schedule is due, in microseconds since the Unix epoch. If `fulfils` is `None`, this
-    /// message defines the schedule. If `fulfils` is set, this message is a run of a schedule, and `due_us` is the time
-    /// of the next run.
+    /// When a schedule is next due, as cluster time in microseconds since the Unix epoch.
+    ///
+    /// Two kinds of message have it: the message that defines the schedule (`fulfils` is `None`), and each run of the
+    /// schedule (`fulfils` is set).
     pub due_us: Option<i64>,
-    /// Storing this message deletes the schedule on this subject.
+    /// If set, storing this message also deletes the schedule on the given subject.
     pub ends_schedule: Option<String>,
     pub fulfils: Option<Fulfilment>,
 }
@@ -20,15 +21,15 @@ pub enum Life {
     /// The record expires by the rules of its topic.
     #[default]
     Plain,
-    /// When the record's time to live ends, older records of its key are not deleted with it.
+    /// The record expires alone: when its time to live ends, older records of its key stay.
     Alone,
-    /// Like `Alone`, and no delete marker is published when the record expires.
+    /// Like `Alone`. In addition, no delete marker is published when the record expires.
     Marker,
     /// The record never expires, not even by `max_age`.
     Lasting,
 }
 
-/// The kinds of messages that the leader must publish.
+/// The kinds of messages that the leader must publish by itself, without a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaderTaskKind {
     Schedule,
@@ -36,14 +37,14 @@ pub enum LeaderTaskKind {
     Advisory,
 }
 
-/// Identifies the leader task (a scheduled message, marker or advisory) that this message completes. The message is
-/// refused if the task is no longer pending in its stream.
+/// Names the task of the leader that this message completes: publishing a scheduled message, a delete marker or an
+/// advisory. The message is refused if its stream no longer has that task pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
     pub kind: LeaderTaskKind,
-    /// For a schedule, its offset. For any other task, the same as `serial`.
+    /// If `kind` is `Schedule`, the offset of the schedule. Otherwise the same as `serial`.
     pub number: u64,
-    /// The task's unique number. It is never reused for another leader task.
+    /// A number that identifies this task. No other task of the leader ever gets the same number.
     pub serial: u64,
 }
 

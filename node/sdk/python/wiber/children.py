@@ -1,4 +1,4 @@
-"""The children of a join. There can be a million, so they are read in pages."""
+"""The child jobs that a parent job has waited for. There can be a million, so they are read in pages."""
 
 from __future__ import annotations
 
@@ -62,12 +62,14 @@ class Child(Generic[T_co]):
         return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
-        """Returns the child's fields for building the parent's exception. The exception shows only the first line
-        of the child's error, so `error` is reduced to the line that names the cause.
+        """Returns this child job's fields, for use in the exception that its parent gets.
+
+        That exception shows only the first line of `error`, so `error` is reduced to the line that names the
+        cause.
         """
         if self.state == "dead":
-            # `lines` is the fallback for a node that is too old to report `error_cause`. Without an error, use a
-            # general text.
+            # An old node reports no `error_cause`, so the cause must be found among the lines of `error`. If there is
+            # no `error` either, use a general text.
             lines = (self.error or "it has crashed, or was retried or purged").strip().split("\n")
             named = [text for text in lines if text.split(":")[0].rpartition(".")[2] == self.error_kind]
             return {**self._fields, "error": self._fields.get("error_cause") or (named or lines)[-1]}
@@ -79,8 +81,8 @@ class Child(Generic[T_co]):
 
 
 class Children(Generic[T_co]):
-    """The children of a join, with a count for each final state. Iterate with `for` or `async for` to get each
-    `Child`, in the order that the parent listed them.
+    """The child jobs that a parent has waited for, with a count for each final state. Iterate with `for` or `async
+    for` to get each `Child`, in the order that the parent listed them.
     """
 
     def __init__(

@@ -1,4 +1,6 @@
-"""`--reload`: runs the same command in a child, and starts it again when a Python file below this folder changes."""
+"""`--reload`: runs the same command in a child process, and restarts it when a Python file under the working
+directory changes.
+"""
 
 import contextlib
 import os

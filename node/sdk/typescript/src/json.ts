@@ -91,8 +91,8 @@ export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | und
   if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;
   const name = Object.getPrototypeOf(sent)?.constructor?.name ?? "Object";
   const isObject = typeof arrived === "object" && arrived !== null;
-  // To find out what plain JSON would lose, a caller passes the same value as `sent` and `arrived`. JSON preserves no
-  // classes, so in that case treat the class as lost.
+  // If `sent` and `arrived` are the same object, the caller is asking what plain JSON would lose. JSON preserves no
+  // classes, so treat the class as lost.
   const kept = sent !== arrived && isObject && Object.getPrototypeOf(arrived)?.constructor?.name;
   if (name !== "Object" && name !== "Array") return kept === name ? undefined : here(`its class ${name}`);
   if (!isObject || (kept && kept !== name)) return undefined;

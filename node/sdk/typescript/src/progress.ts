@@ -41,8 +41,8 @@ export class Reporter {
   }
 
   /**
-   * Calls `send`, passing the newest progress as options if it is not stored yet. The progress then needs no commit
-   * of its own.
+   * Attaches the newest progress report to another command, which saves a commit. `send` receives the report as
+   * command options, or an empty string if there is nothing new to store.
    */
   async along(send: Send): Promise<string> {
     const sent = this.#newest;

@@ -50,9 +50,10 @@ function api(): Api {
 }
 
 /**
- * Returns the `traceparent` and `tracestate` headers of the current span. Other trace headers are left out. If a
- * message is resent with the same id, only these two headers are allowed to differ, so others could cause a
- * conflict.
+ * Returns the `traceparent` and `tracestate` headers of the current span.
+ *
+ * Other trace headers are left out, because they could make a resend fail with an id conflict. When a message is
+ * resent with the same id, only these two headers are allowed to differ.
  */
 export function traceHeaders(): Headers | undefined {
   const [{ context, propagation }, found] = [api(), {}];
@@ -102,7 +103,8 @@ export function inProducerSpan<T extends { id: string | undefined }>(
   const { context, trace } = api();
   if (!(context && trace)) return work();
   const options = { kind: PRODUCER, attributes: attributesOf(operation, queue, name) };
-  // Do not overwrite a `traceparent` that the program has set itself.
+  // True if `traceparent` came from the current span. Otherwise the program set the header itself, and it must not be
+  // overwritten.
   const isOwn = headers.traceparent === traceHeaders()?.traceparent;
   return trace.getTracer("wiber").startActiveSpan(`${operation} ${queue}`, options, context.active(), async (span) => {
     try {

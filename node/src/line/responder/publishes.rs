@@ -107,8 +107,10 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers a step and its messages with one line. If one message's id caused a refusal, the client needs to
-    /// identify that message. If several messages have that id, the line therefore ends with the message's position.
+    /// Answers a job's step and the messages sent with it, all in one line.
+    ///
+    /// If a message is refused because of its id, the line names that id. If several messages share the id, the line
+    /// also ends with the position of the refused one.
     fn answer_step(
         &mut self,
         queue: &str,
@@ -116,8 +118,8 @@ impl Responder<'_> {
         messages: &[CommittedRecord<'_>],
         forwarded: bool,
     ) {
-        // Find the first message that was itself refused, and not just as part of the batch. It caused the step's
-        // refusal, unless the step was refused for another reason.
+        // Find the first message that was refused for its own fault, and not just because its batch was. If the outcome
+        // is `BatchRefused`, this message is the cause.
         let cause = messages
             .iter()
             .position(|(_, of_message)| is_refusal_cause(*of_message));
@@ -197,8 +199,8 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // An `ENQUEUE` with `--sole` is classified as `Request::Publish`. If its refusal is specific to jobs, still
-        // answer it as an enqueue.
+        // An `ENQUEUE` with `--sole` arrives here as `Request::Publish`. If it is refused for a reason that applies
+        // only to jobs, the client must still get the reply of an `ENQUEUE`.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)
@@ -266,8 +268,8 @@ impl Responder<'_> {
                     &mut self.out,
                 );
             }
-            // Report the result as unknown. `Sweeping` here means that a long deletion is stuck, and the other outcomes
-            // belong to other kinds of records.
+            // Report the result as unknown. `Sweeping` means here that a long deletion is stuck. The other outcomes are
+            // unexpected for this kind of record.
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
@@ -297,7 +299,8 @@ impl Responder<'_> {
         }
     }
 
-    /// Writes the answer to a `BATCH` line, if the first batch in `heads` begins at the record index `at`.
+    /// Writes the answer to a `BATCH` line, if the next batch starts at record number `at`. `heads` lists the batches
+    /// that are not answered yet.
     fn answer_batch_line(&mut self, heads: &mut &[BatchStart], at: usize) {
         if let [(first, count), later @ ..] = *heads
             && *first == at

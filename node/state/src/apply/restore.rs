@@ -1,7 +1,8 @@
 //! Applies the records that restore topics from a backup (`crate::restores`).
 //!
-//! Records, cards, joins and pending jobs are restored first, while the topics have no groups. Then a single entry adds
-//! the groups. A record can expire between these two stages; the groups then treat it like any other deleted record.
+//! A restore has two stages. First, the topics get back their records and the state of their jobs. Then a single log
+//! entry adds the consumer groups. If a record expires between the stages, the groups treat it like any other deleted
+//! record.
 
 mod contents;
 
@@ -48,8 +49,8 @@ fn decode_part(restored: &Restored) -> RestoreResult<RestorePart> {
 }
 
 impl State {
-    /// Returns whether `record` must be refused because it changes a topic that is being restored. [`Self::refusal`]
-    /// checks messages separately.
+    /// Returns whether `record` must be refused because it changes a topic that is being restored. Ordinary messages
+    /// are not checked here, but in [`Self::refusal`].
     #[inline]
     pub(super) fn disturbs_restore(&self, record: &Record) -> bool {
         self.restores.is_restoring(&record.topic)
@@ -223,8 +224,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing the topic `name` would lose data. An empty queue and the schedules set by its workers
-    /// do not count as data, because the workers declare both again after the topic is deleted.
+    /// Returns whether replacing the topic `name` would lose data. An empty queue is not data, and neither are
+    /// schedules that workers declared, because the workers recreate both.
     fn has_data_to_lose(&self, name: &Arc<str>, stamp: Option<TopicVersion>) -> bool {
         let has_cards = |number| {
             self.jobs
@@ -264,8 +265,8 @@ impl State {
                 .map(|name| self.record_count(name))
                 .sum(),
         };
-        // Only one restore may begin in each log entry, because a restore derives the ids of the restored joins from
-        // the entry's index.
+        // Allow only one restore to begin per log entry. A restore derives ids from the entry's index (for the restored
+        // waits for child jobs), so two restores would use the same ids.
         require(
             self.restores
                 .open
@@ -328,8 +329,8 @@ impl State {
         self.consumers.mark_topic_changed(name);
     }
 
-    /// Checks that all groups and schedules of a topic are paused during its restore. Also checks that all cards that
-    /// are still hidden belong to a running restore.
+    /// Checks the running restores. A topic's groups and schedules must be paused while it is restored. Job details
+    /// (cards) that are marked as being restored must belong to a running restore.
     pub(crate) fn check_restores(&self) -> CheckResult {
         let mut hidden = BTreeSet::new();
         for (token, restore) in &self.restores.open {

@@ -29,7 +29,8 @@ pub(crate) struct Context<'a> {
     pub date_ms: u64,
     pub log_index: u64,
     pub room: SharedCapacity,
-    /// Whether the consumer is a queue's group and its jobs have cards.
+    /// Whether the consumer is a queue's group that stores details about each job (a card: its id, attempts, steps and
+    /// end).
     pub has_cards: bool,
     /// The tokens of the members to wake after the entry, for example because they have received jobs.
     pub woken: &'a mut Vec<u64>,
@@ -55,8 +56,8 @@ impl<'a> RecordSource<'a> {
             .or_else(|| self.dead?.record_size(copy?))
     }
 
-    /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
-    /// letter, if there was one. Call this only if the dead letter is deleted too.
+    /// Returns whether a job whose record is gone counts as lost or as purged. `copy` is the offset of the job's copy
+    /// in the dead-letter topic, if it had one. That copy must be gone too.
     pub(crate) fn deletion_reason(self, offset: u64, copy: Option<u64>) -> EndReason {
         let state = match copy {
             Some(copy) => self

@@ -1,5 +1,5 @@
-//! Remembers *long ids*: the message ids of streams whose duplicate window is longer than the cluster's dedup window.
-//! Long ids are stored outside the dedup window, so that the ids of other topics cannot evict them.
+//! Remembers message ids for streams that detect duplicates for longer than the cluster does. These *long ids* are
+//! stored apart from the cluster's dedup window, so that the ids of other topics cannot evict them.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The maximum number of long ids, summed over all streams. Beyond this limit, the oldest id is forgotten.
+/// The most message ids that are kept for streams with a long duplicate window, over all streams. Beyond this limit,
+/// the oldest id is forgotten.
 const MAX_IDS: usize = 2_000_000;
 
 /// The replicated clock when a message was stored, and the hash of its id.

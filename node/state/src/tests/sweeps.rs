@@ -1,4 +1,4 @@
-//! Tests of deletions that take several log entries. In these tests, an entry's work budget suffices for eight records.
+//! Tests deletions that take several log entries. In these tests, one entry can process only eight records.
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::sweeps::purgeable_per_entry;
 
-/// Returns a state with the stream `t`, which holds one record for each item of `keys`. The item 0 produces a record
-/// without a key.
+/// Returns a state with the stream `t`, which holds one record for each number in `keys`. A 0 gives a record without a
+/// key.
 fn state_with_keys(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
     let mut state = State::default();
     let switch = Change::Upkeep(step(ClusterLimits::default()));
@@ -164,8 +164,8 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
             }]
         );
     }
-    // A publish and a change of settings must be refused during the deletion. Otherwise both would be acknowledged, and
-    // then deleted with the topic.
+    // While the topic is being deleted, it must refuse publishes and changes of settings. Otherwise they would be
+    // acknowledged, and then vanish with the topic.
     let set = change("t", TopicOp::Set(Vec::new()));
     assert_eq!(
         apply_at(&mut state, 0, [keyed_record(1), set]),

@@ -1,5 +1,5 @@
-//! Accepts TCP connections, up to a maximum number of open connections. Each of them ends within a minute if the
-//! other machine vanishes.
+//! Accepts TCP connections, and limits how many are open at once. A connection is closed within a minute if the machine
+//! at its other end vanishes.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 

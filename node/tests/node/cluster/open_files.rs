@@ -67,8 +67,8 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
 fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    // Use the short timeouts. If the leader stopped sending heartbeats while it waits for a file descriptor, the
-    // followers would then replace it quickly enough for this test to notice.
+    // The leader must keep sending heartbeats while it waits for a file descriptor. Use the short timeouts, so that a
+    // silent leader would be replaced before this test ends.
     let cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);

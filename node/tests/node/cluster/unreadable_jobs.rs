@@ -80,7 +80,8 @@ async fn a_nats_consumer_passes_the_damaged_message() {
         ..Default::default()
     };
     let consumer = stream.create_consumer(config).await.unwrap();
-    // If a pull has a byte limit, the node reads the messages before it requests their delivery.
+    // Pulls one message. With a byte limit, the node must first read the stored messages to learn their sizes, and only
+    // then marks them as delivered.
     let pull = async |max_bytes| {
         let batch = consumer
             .batch()

@@ -8,7 +8,8 @@ use crate::{
     view::{ClusterEvent, ClusterView},
 };
 
-/// Maximum length of a moment's text. Longer texts are truncated, so that the head of a file stays small.
+/// Maximum length of the text that describes an important event of a recording. Longer texts are truncated, so that the
+/// file's header stays small.
 const MAX_TEXT_BYTES: usize = 240;
 
 /// An important event in a recording, to which the player can jump.
@@ -36,7 +37,7 @@ pub enum MomentKind {
     Fault,
     /// A node's membership changed.
     Members,
-    /// The list *What happened* got another alarm.
+    /// A new alarm appeared in the page's event list, "What happened".
     Alarm,
 }
 
@@ -60,7 +61,8 @@ impl ViewOutline {
         }
     }
 
-    /// Returns the most important change since `before`. `events` are the new lines of *What happened*.
+    /// Returns the most important change since `before`. `events` are the new lines in the page's event list, "What
+    /// happened".
     pub(super) fn moment_since(
         &self,
         before: &Self,

@@ -13,11 +13,11 @@ use crate::{
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// One topic, or one key of it.
+    /// The reader wants one topic, or one key in that topic.
     Topic,
-    /// A pattern of keys in one topic.
+    /// The reader wants the keys that match a pattern, in one topic.
     Keys,
-    /// A pattern of topics. Its positions are Lamport times.
+    /// The reader wants the topics that match a pattern. Positions are then Lamport times.
     Topics,
     Never,
 }
@@ -53,8 +53,8 @@ impl ReaderSpec {
         (wanted.sharing, wanted.key, wanted.name.1) = match keys.filter(|keys| !keys.is_all()) {
             None if pattern.is_literal() => (Sharing::Topic, None, None),
             None => (Sharing::Topics, None, None),
-            // A node generates a job's result separately for each subscriber of its key, so the topic's feed would not
-            // contain it.
+            // This reader cannot share the topic's feed. A node generates a job's result separately for each subscriber
+            // of the job's key, so the shared feed would not contain it.
             Some(_) if pattern.as_str().starts_with(RESULTS_PREFIX) => (Sharing::Never, None, None),
             Some(Keys::One(key)) => (Sharing::Topic, Some(key.into()), None),
             Some(keys) => (Sharing::Keys, None, Some(keys.as_str().into())),

@@ -27,7 +27,7 @@ pub(super) enum Target {
 /// A member's response to a delivered record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// An acknowledgement, perhaps with messages and the job's result.
+    /// An acknowledgement. It can carry messages to publish, and the job's result.
     Finish(Option<Vec<Publish>>, Option<JobValue>),
     Nack(JobFailure),
     Defer(Duration, DeferScope),

@@ -67,7 +67,8 @@ fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
             let mut ways = vec![vec![("authorization", &*bearer)], vec![("cookie", &*cookie)]];
             ways.extend(role.is_none().then(Vec::new));
             for lines in ways {
-                // No node is running for most of these requests, so a permitted request can still fail in its handler.
+                // Most of these requests are made while no node runs, so even a permitted request can get an error
+                // status.
                 let expected: &[u16] = match (is_allowed, role) {
                     (true, _) if method == "WS" => &[101],
                     (true, _) => &[200, 400, 422, 503],
@@ -168,7 +169,7 @@ fn the_role_look_gets_no_message_text_and_others_get_it_escaped() {
     }
 }
 
-/// Regression test: a member could change the settings of its group, which only the role `operate` may do.
+/// Regression test: a member was able to change its group's settings, although that requires the role `operate`.
 #[test]
 fn the_role_publish_gives_settings_only_to_a_new_group() {
     let home = real_node("");

@@ -41,7 +41,7 @@ fn may_start_election(replica: &Replica, now_us: u64) -> bool {
             return replica.started.elapsed() >= replica.timings.founder_head_start;
         }
         None => return true,
-        // A leader starts no election. During a slow handover, it would compete with its successor.
+        // A leader must not start an election, because during a slow handover it would compete with its successor.
         Some(leader) if leader == replica.own => return false,
         Some(_) => {}
     }

@@ -61,7 +61,7 @@ fn retention_works_on_a_full_disk() {
     let (mut node, mut model) = with_saved_segments(3);
     add_unsaved_segments(&mut node, &mut model, 6);
     for segments in [1, 2] {
-        // This cut deletes both saved and unsaved segments.
+        // This retention run deletes both kinds of segments: those on disk, and those not saved yet.
         let entry = model.cut(segments).expect("enough segments");
         node.commit(&entry);
         node.disk.set_free_bytes(Some(0));

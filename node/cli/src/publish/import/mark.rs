@@ -1,8 +1,8 @@
-//! A *mark* records the progress of an import in one topic. The mark's key is the hash of the topic's first record in
-//! the input.
+//! A *mark* records how far the import of one topic has come. It is stored under the hash of the topic's first record
+//! in the input.
 //!
-//! A later export of the same topic can begin with a different record, and that key would then not match. So the
-//! topic's newest mark is also stored under a second key, which is derived from the topic's name.
+//! A later export of the same topic can begin with a different record, so that hash would not find the mark. The newest
+//! mark is therefore also stored under a key derived from the topic's name.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -47,10 +47,10 @@ pub(super) struct TopicImport {
     keys: [String; 2],
     first: Line,
     last: Line,
-    /// The last record that an earlier import stored from an older export. Reset to `None` once the input reaches that
-    /// record.
+    /// Set while the input is skipped up to and including this record: the last one that an earlier import stored, from
+    /// an older export.
     awaited: Option<Line>,
-    /// The offset of the stored mark, or 0.
+    /// The offset of the record that stores this import's progress, or 0 if there is none.
     pub(super) mark_offset: u64,
     earlier: Mark,
     /// The number of records that were read, and their hash.
@@ -116,9 +116,9 @@ impl TopicImport {
         };
 
         let is_purged = match oldest {
-            // There are two reasons why the topic's oldest record can be newer than the mark: the topic was purged, or
-            // every imported key got a newer value. The topic's start offset tells them apart. After a purge, it equals
-            // the oldest record's offset. After replaced keys, it is lower.
+            // Even the topic's oldest record can be newer than the saved progress (`mark`). Then either the topic was
+            // purged, or every imported key has got a newer value. Only a purge moves the topic's start offset up to
+            // the oldest record.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client
@@ -140,7 +140,8 @@ impl TopicImport {
         Ok(part)
     }
 
-    /// Counts the next record, and returns whether it must be stored.
+    /// Takes the next record of the input. Returns true if it must be stored, and false if an earlier import has stored
+    /// it.
     pub(super) fn is_new(&mut self, record: Line) -> anyhow::Result<bool> {
         self.hash = blake3::keyed_hash(self.hash.as_bytes(), record.hash.as_bytes());
         (self.records, self.last) = (self.records + 1, record);
@@ -168,8 +169,8 @@ impl TopicImport {
         Ok(())
     }
 
-    /// Returns the two messages that store the mark for the records read so far. The cluster refuses these messages if
-    /// another import has stored a mark in the meantime.
+    /// Returns the two messages that save how far this import has read. The cluster refuses them if another import has
+    /// saved its progress in the meantime.
     pub(super) fn marks(&self) -> [Publish; 2] {
         let mark = serde_json::json!({
             "topic": self.topic, "records": self.records, "hash": self.hash.to_string(), "first": self.first, "last": self.last,

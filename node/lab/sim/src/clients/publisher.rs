@@ -56,7 +56,7 @@ enum PublishResult {
     },
     /// This attempt stored nothing, and the client does not retry.
     Refused,
-    /// This attempt stored nothing, or its result is unknown. If the record has an id, the client retries.
+    /// This attempt either stored nothing or has an unknown result. If the record has an id, the client retries.
     Open,
 }
 

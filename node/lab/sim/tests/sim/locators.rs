@@ -13,13 +13,13 @@ const TOPICS: usize = 70;
 const ROUNDS: usize = 10;
 /// The time within which a node restarts and writes its locators, even after an error.
 const LOCATOR_REBUILD_TIME: Duration = Duration::from_secs(15);
-/// The maximum number of bytes that reading one topic with locators is allowed to load from disk. For comparison, the
-/// log entries of one topic total about 70 KB.
+/// Reading one topic must load at most this many bytes from disk when the record positions are indexed (by locators).
+/// For comparison, the log entries of one topic total about 70 KB.
 const MAX_READ_BYTES: u64 = 12_000;
 
 struct Case<'a> {
     cluster: &'a Cluster,
-    /// The lines of each topic, read without locators.
+    /// The lines of each topic, as read without the files that index the records' positions (locators).
     expected: Vec<Vec<String>>,
 }
 

@@ -156,7 +156,7 @@ impl ScheduleReply {
         }
     }
 
-    /// Returns `None` for any other line.
+    /// Parses the reply to a schedule command. Returns `None` if the line is not such a reply.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.splitn(3, ' ');
         Some(match (words.next()?, words.next()?, words.next()?) {

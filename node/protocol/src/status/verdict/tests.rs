@@ -1,4 +1,5 @@
-//! Tests the verdict on clusters whose nodes are named by their numbers, from n0 on. n0 leads unless a test says otherwise.
+//! Tests the verdict on a cluster's health. The nodes are named n0, n1 and so on. Unless a test says otherwise, n0 is
+//! the leader.
 
 use super::*;
 use crate::{
@@ -151,7 +152,7 @@ fn a_bridge_between_two_nodes_must_not_fail() {
         .assert_verdict("Stores 0 needs:n1 n2:CutOff");
     let followers_apart = Cluster::with_voters(3).cut(2, 1);
     followers_apart.assert_verdict("Stores 0 needs:n0 n1:Apart n2:Apart");
-    // Among any three nodes, one reaches both others and can lead.
+    // Whichever two nodes fail, one of the remaining three reaches both others and can lead.
     Cluster::with_voters(5)
         .cut(0, 4)
         .assert_verdict("Stores 2 n4:CutOff");

@@ -10,7 +10,7 @@ use wiber_protocol::pattern::{Pattern, PatternMap};
 
 use crate::consumers::key::Key;
 
-/// A subset of each topic's consumers, indexed by their filters.
+/// The idle consumers of each topic, indexed by their filters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConsumersByFilter(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
 

@@ -50,7 +50,7 @@ pub(crate) enum WaitReason {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingCounts {
     states: [u64; 7],
-    /// The number of running jobs that have a holder.
+    /// The number of running jobs that are assigned to a group member or a pull request.
     pub held: u64,
     /// The number of jobs that workers might still be processing. This includes jobs that were cancelled while they
     /// ran.
@@ -97,13 +97,13 @@ pub(crate) struct PendingJobs {
     max_attempts: Option<u64>,
     all: PagedMap<u64, PendingJob>,
     tally: PendingCounts,
-    /// One schedule for each variant of [`WaitReason`].
+    /// The waiting jobs sorted by due time, in one set for each variant of [`WaitReason`].
     schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
-    /// The jobs for which [`PendingJob::sleeps_with_key`] holds.
+    /// The jobs that sleep while they hold, or wait for, the lock on their key ([`PendingJob::sleeps_with_key`]).
     locked_sleepers: PagedSet<u64>,
-    /// The number of redriven or parked jobs that point to a dead letter through [`RareFields::copy`]. While this count
-    /// is above 0, the consumer needs its dead letters.
+    /// The number of jobs that refer to their copy in the dead-letter topic ([`RareFields::copy`]): redriven and parked
+    /// jobs. While it is above 0, the consumer needs its dead letters.
     copies: u64,
 }
 
@@ -132,7 +132,7 @@ impl PendingJobs {
         &self.schedules[wait as usize]
     }
 
-    /// Returns the offsets of the jobs in the schedule for `wait` that are due at `now_ms`, the earliest first.
+    /// Returns the offsets of the jobs that wait for the reason `wait` and are due at `now_ms`, the earliest first.
     pub(crate) fn due_offsets(&self, wait: WaitReason, now_ms: u64) -> impl Iterator<Item = u64> {
         let due = self
             .schedule_for(wait)
@@ -146,7 +146,7 @@ impl PendingJobs {
         (due_ms <= now_ms).then_some(offset)
     }
 
-    /// Returns the earliest due time in the schedule for `wait`.
+    /// Returns the earliest due time among the jobs that wait for the reason `wait`.
     pub(crate) fn earliest_due_ms(&self, wait: WaitReason) -> Option<u64> {
         self.schedule_for(wait).first().map(|(due_ms, _)| *due_ms)
     }
@@ -163,7 +163,8 @@ impl PendingJobs {
         &self.parked
     }
 
-    /// Returns whether any pending job points to a dead letter. Only redriven and parked jobs store such an offset.
+    /// Returns whether any pending job refers to its copy in the dead-letter topic. Only two kinds of jobs do: those
+    /// sent back from that topic (redriven), and parked ones.
     pub(crate) fn needs_dead_letters(&self) -> bool {
         self.copies > 0
     }
@@ -201,8 +202,10 @@ impl PendingJobs {
             .map(|(offset, _)| *offset)
     }
 
-    /// Sets the rules of the log format and the limit of attempts. Both decide which schedule a job belongs in, and
-    /// this function moves no job. So the caller must first remove every job whose schedule would change.
+    /// Sets the rules of the log format and the limit of attempts.
+    ///
+    /// These values decide which timer list (schedule) each job belongs in, but this function moves no job. So the
+    /// caller must first remove every job that would have to move.
     pub(crate) fn set_rules(&mut self, format_rules: FormatRules, max_attempts: Option<u64>) {
         (self.format_rules, self.max_attempts) = (format_rules, max_attempts);
     }
@@ -291,8 +294,8 @@ impl PendingJobs {
         }
     }
 
-    /// Checks the schedules and counters: rebuilds them from the jobs with `format_rules` and `max_attempts`, and
-    /// returns whether the result equals `self`.
+    /// Checks that the timers and counters match the jobs. It rebuilds them from the jobs, and compares the result with
+    /// `self`.
     pub(crate) fn is_consistent(&self, format_rules: FormatRules, max_attempts: Option<u64>) -> bool {
         let mut rebuilt = Self::new(format_rules, max_attempts);
         for (offset, job) in self.all.iter() {
@@ -329,11 +332,11 @@ const END_REASONS: [Option<EndReason>; 4] = [
     Some(EndReason::Purged),
     Some(EndReason::Lost),
 ];
-/// A flag in the byte that encodes a job's `failure` and `fate` fields. It is set if the encoded job includes its
-/// `terms`.
+/// The flag that says that an encoded job includes its `terms`. It shares a byte with the job's `failure` and `fate`
+/// fields.
 const HAS_TERMS: u8 = 32;
-/// An encoded job stores its `steps` field in the top two bits of its failure byte. The stored value is an index into
-/// `STEP_USES`, multiplied by this constant.
+/// Shifts a job's `steps` field into the top two bits of the encoded failure byte. Those two bits hold an index into
+/// `STEP_USES`.
 const STEP_USE_MULTIPLIER: u8 = 64;
 const STEP_USES: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
 

@@ -1,4 +1,5 @@
-//! Tests dead letters, redrives and finishes.
+//! Tests dead letters, sending them back to their queue (redrive), and acknowledgements that also publish messages
+//! (finish).
 
 use super::*;
 

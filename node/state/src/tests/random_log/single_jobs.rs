@@ -1,4 +1,5 @@
-//! Makes the records that only a queue in log format 5 has: unique jobs, notes, and requests by serial.
+//! Generates the records that only a queue in log format 5 has: unique jobs, data stored for a job (notes), and
+//! requests that name a job by its serial number.
 
 use wiber_protocol::{
     job::{JobFilter, JobStatus, Steering},

@@ -8,8 +8,8 @@ use crate::support::{LOOPBACK, Machine, Net, World};
 const HOUR_NS: i64 = 3_600 * SECOND;
 /// Maximum time from the correction of a majority of clocks until all nodes have the right cluster time.
 const FOLLOWS_WITHIN_NS: i64 = 4 * SECOND;
-/// Like `FOLLOWS_WITHIN_NS`, but with one node missing. This takes longer, because the other nodes wait for the missing
-/// clock before they start a new cluster time.
+/// Like `FOLLOWS_WITHIN_NS`, but with one node missing. The limit is higher because the other nodes first wait for the
+/// missing node's clock, and only then reset the cluster time.
 const FOLLOWS_WITHOUT_ONE_WITHIN_NS: i64 = 5 * SECOND;
 
 /// Starts a synchronised cluster of three nodes whose clocks are all ahead by about `ahead_ns`.

@@ -1,4 +1,4 @@
-//! Encodes the commands for a request. Does not use the product's encoder.
+//! Encodes a request as protocol commands, independently of Wiber's own encoder.
 
 use std::fmt::Display;
 

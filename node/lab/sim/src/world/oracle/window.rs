@@ -1,5 +1,5 @@
-//! Computes the dedup window independently of the nodes: which record ids the nodes must remember, and which have
-//! expired.
+//! The oracle's own model of deduplication. It computes which record ids the nodes must still remember, and which ids
+//! have expired.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -19,8 +19,8 @@ pub(super) struct LaneRotation {
     /// same virtual time, this counter breaks the tie.
     pub count: u64,
 
-    /// Whether delivered jobs are assigned to holders (members or pulls). True for a group, and false for a NATS
-    /// consumer.
+    /// Whether the state tracks which member or pull request has each delivered job. True for a consumer group, and
+    /// false for a NATS consumer.
     pub has_holders: bool,
     /// The lanes that are able to start a job and are within their fair share of running jobs, in delivery order.
     pub next: LaneOrder,
@@ -34,24 +34,26 @@ pub(super) struct LaneRotation {
     running: u64,
     /// The lanes that are able to start a job but have no running job, sorted by [`Lane::starves_since`].
     pub starving: PagedSet<(u64, LaneId)>,
-    /// The lanes whose jobs are blocked by a rate limit or a deferral, sorted by when the block ends.
+    /// The lanes that must not start a job for now, because of a rate limit or because a worker has deferred them.
+    /// Sorted by when the block ends.
     held: PagedSet<(u64, LaneId)>,
-    /// The lanes that have no job but still have a deferral or a rate window, sorted by when that deferral or window
-    /// ends.
+    /// The lanes that have no job, but must be remembered until a deferral or a rate limit's window ends. Sorted by
+    /// that end.
     fading: PagedSet<(u64, LaneId)>,
     /// The number of lanes with retrying jobs.
     pub retrying: u64,
 }
 
 impl LaneRotation {
-    /// Returns a new turn at the virtual time `time`. It sorts after all existing turns with the same time.
+    /// Returns a lane's new place in the delivery order, at the virtual time `time`. It sorts after all existing places
+    /// with the same time.
     pub(super) fn new_turn_at(&mut self, time: u64) -> (u64, u64) {
         self.count += 1;
         (time, self.count)
     }
 
-    /// Returns the number of running jobs that count towards a lane's share. In a group, only jobs with a holder count.
-    /// A job has no holder while its worker has lost the connection to its node.
+    /// Returns the number of running jobs that count towards a lane's fair share. In a group, a job does not count
+    /// while its worker is disconnected from its node.
     fn running_count(&self, lane: &Lane) -> u32 {
         if self.has_holders { lane.held } else { lane.running }
     }
@@ -67,9 +69,10 @@ impl LaneRotation {
         (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND_LENGTH, self.count + 1);
     }
 
-    /// Reindexes a changed lane. If the lane has just become able to start a job, assigns it a turn. That turn can be
-    /// up to one round in the past. So the lane keeps its unused turns of the current round, but loses those of older
-    /// rounds.
+    /// Updates a changed lane's place in the delivery order.
+    ///
+    /// A lane that has just become able to start a job gets a new turn, dated back by at most one round. So it can
+    /// still use the turns that it missed in the current round, but not older ones.
     pub(super) fn update_lane(&mut self, id: LaneId, lane: &mut Lane) {
         if lane.has_job() && lane.may_start_job() {
             if lane.spot.turn.is_none() {
@@ -102,7 +105,8 @@ impl LaneRotation {
         lane.spot = new;
     }
 
-    /// Returns whether a lane runs fewer jobs than its share. The share is computed as if one more job had started.
+    /// Returns whether a lane runs fewer jobs than its fair share. The share is the lane's part, by weight, of all
+    /// running jobs plus the one about to start.
     pub(super) fn is_within_share(&self, spot: RotationKeys) -> bool {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
@@ -118,7 +122,7 @@ impl LaneRotation {
         first.iter().chain(others).map(|(_, id)| *id)
     }
 
-    /// Returns the lanes that have a deferral or wait for a rate window, with or without jobs.
+    /// Returns the lanes that a worker has deferred or that wait for their rate limit, even those without jobs.
     pub(super) fn blocked_lanes(&self) -> impl Iterator<Item = LaneId> {
         self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }

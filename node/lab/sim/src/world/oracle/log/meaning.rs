@@ -1,4 +1,5 @@
-//! Computes which records a committed entry adds to the log, independently of the nodes.
+//! Computes which records a committed entry adds to the log. The oracle works this out itself, so that it can check the
+//! nodes.
 
 use wiber_protocol::{
     codec::DecodeError,
@@ -101,8 +102,8 @@ impl Inner {
                 Upkeep::Expire { last_index } => {
                     self.apply_retention_cut(world, who, stored.index, last_index);
                 }
-                // For a cleaning entry, update the statistics but not the model of the topics. Cleaning must not change
-                // anything that clients see.
+                // This entry comes from log cleaning, which only copies old records forward. Clients must see no
+                // change, so update the statistics but not the model of the topics.
                 Upkeep::Chunk(chunk) => {
                     let is_new = Some(chunk.first_index) > self.log.copied;
                     world.count(if is_new {
@@ -227,9 +228,8 @@ impl Inner {
                     record.topic
                 ));
             }
-            // This record is in the log a second time. The nodes skip the copy only if they remember its id, or can
-            // tell that the id has expired. Otherwise they store the record twice, which fails the simulation if a
-            // client chose the id.
+            // This record is in the log a second time. The nodes skip the copy if they remember its id, or know that
+            // the id has expired. Otherwise they store it twice. That is a failure if the client chose the id.
             let is_known = self.window.result(&record.topic, &record.id).is_some()
                 || self.window.is_too_old(&record.topic, &record.id);
             if record.client_id && !is_known {
@@ -297,8 +297,9 @@ impl Inner {
         }
     }
 
-    /// Applies a retention cut and checks it. A cut is allowed if all deleted records have reached the maximum age, or
-    /// if the remaining log still has at least the maximum size.
+    /// Applies retention's deletion of the log up to the entry `last`, and checks that it was allowed. Either all
+    /// deleted records must have reached the maximum age, or the remaining log must still be at least as large as the
+    /// size limit.
     fn apply_retention_cut(&mut self, world: &World, who: &str, index: u64, last: u64) {
         self.log.model.apply_retention(world, index, last);
         self.log.cut = self.log.cut.max(Some(last));

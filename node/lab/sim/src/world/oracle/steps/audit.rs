@@ -1,5 +1,5 @@
-//! Compares the oracle's model of jobs with the groups of the reference state after each entry. Every change of a job
-//! needs a cause in the log, and each cause must have its effect in time.
+//! After each log entry, compares the jobs in the oracle's model with those in the reference state. Every change of a
+//! job must have a cause in the log, and every cause must take effect in time.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use crate::{count::Count, settings::Sweeps, world::World};
 /// The audit looks up the step values of all jobs only once in this many batches.
 const BATCHES_PER_SEARCH: u64 = 16;
 
-/// Returns how many batches the state may take to update its job cards and joins after a deletion or the end of a
-/// parent.
+/// Returns after how many batches the state must have caught up with a deletion, or with the end of a parent job. This
+/// applies to the jobs' stored details and to the waits for child jobs.
 fn allowed_delay_batches(world: &World) -> u64 {
     if world.settings().steps == Some(Sweeps::Tiny) {
         200
@@ -98,15 +98,15 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Returns whether the job must be cancelled because an ancestor can never run again. A dead child that an operator
-    /// has retried after its parent's end does not count as an orphan of that parent.
+    /// Returns whether the job must be cancelled because an ancestor can never run again. An ended parent does not
+    /// count if an operator retried its dead child afterwards.
     fn is_orphan(&self, job: &Job) -> bool {
         let dooms =
             |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
         job.life == JobLifecycle::Open && self.parent_of(job).is_some_and(dooms)
     }
 
-    /// Checks the deliveries that the current entry started. Returns the job's position and the delivery number for
+    /// Checks the deliveries that the current log entry started. Returns `(index in self.jobs, delivery number)` for
     /// each.
     fn check_starts(&mut self, world: &World, state: &State) -> Result<Vec<(usize, u64)>, String> {
         let (pulls, mut starts) = (std::mem::take(&mut self.pulls), Vec::new());
@@ -133,9 +133,9 @@ impl StepOracle {
                         "a job with steps goes to a worker that does not know them",
                         job,
                     )?;
-                    // An orphaned child must not start, except by a pull in the same entry that ends its parent: within
-                    // that entry, the pull may come first. The exception does not apply to members, which get their
-                    // jobs only at the end of an entry.
+                    // A child job must not start after its parent has ended. One case is allowed: a pull in the same
+                    // log entry that ends the parent, because the pull might have come first. Group members never have
+                    // this excuse, because they get their jobs only at the end of an entry.
                     let is_late =
                         self.is_orphan(job) && (holder.node.is_some() || job.orphan_since.is_some());
                     require(!is_late, "a child starts after the end of its parent", job)?;
@@ -146,8 +146,10 @@ impl StepOracle {
         Ok(starts)
     }
 
-    /// Checks a change of a job's state that no request asked for directly, such as the cancellation of an orphan, and
-    /// applies it to the model. `found` is the job's state in its group, or `None` if the job is not in the group.
+    /// Checks a change of a job's state that no client requested directly, and applies it to the model. An example is
+    /// the cancellation of a child job whose parent has ended.
+    ///
+    /// `found` is the job's state in its group, or `None` if the job is not in the group.
     fn apply_indirect_change(
         &mut self,
         world: &World,
@@ -199,8 +201,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks that a sleeping job wakes when it has a reason to wake, and not otherwise. `sleeps` is whether the job's
-    /// group lists it as sleeping.
+    /// Checks that a sleeping job wakes when it should, and only then. `sleeps` is true if the consumer group lists the
+    /// job as sleeping.
     fn check_sleep(&mut self, world: &World, at: usize, sleeps: bool) -> Result<(), String> {
         let job = &self.jobs[at];
         let Some(name) = &job.sleeps_in else {
@@ -214,8 +216,8 @@ impl StepOracle {
                     .iter()
                     .map(|child| self.jobs[*child].life)
             };
-            // The parent must wake in the same commit in which its last child ends. Allow a delay only if a sweep (a
-            // deletion over several entries) is involved.
+            // The parent job must wake in the same commit in which its last child ends. Allow a delay only if a
+            // deletion is involved, because that can take several log entries.
             let has_sweep = world.settings().steps == Some(Sweeps::Tiny)
                 || lives().any(|life| matches!(life, JobLifecycle::Gone));
             (
@@ -251,9 +253,9 @@ impl StepOracle {
         if sleeps {
             return require(!is_due || is_in_time, late, job);
         }
-        // Tolerate a job that seems to have woken without a reason if the queue has had order by key. Turning that
-        // order on can queue a sleeping job behind a running job with the same key, and the group then lists it as
-        // waiting.
+        // If the queue has ever been ordered by key, tolerate a job that seems to wake early. Turning that order on can
+        // put a sleeping job behind a running job with the same key. The group then lists it as waiting instead of
+        // sleeping.
         if !is_due && self.rules.get(job.queue).is_some_and(|rules| rules.has_had_order) {
             return Ok(());
         }
@@ -263,8 +265,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks each child that was still open in the model when its join completed. Such a child must have left its
-    /// group earlier in the same entry.
+    /// Checks that no parent job continued before its children had ended. If the model still shows a child as open when
+    /// the parent's wait completes, that child must have left its group earlier in the same entry.
     fn check_completed_joins(&mut self) -> Result<(), String> {
         for join in &mut self.joins {
             let ends = join.ends.iter_mut().flatten().zip(&join.children);
