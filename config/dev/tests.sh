@@ -9,7 +9,7 @@ further_parts="lints simulation lessons slow-rust slow-browser wasm packages slo
 component_parts="node gateway page libraries"
 # A Rust test belongs to the part `slow-rust` if its name contains any of these strings.
 slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
-# These tests of node/lab/sim run only in `simulation`.
+# These tests of node/lab/sim are left out of every part of the test suite except `simulation`.
 slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
 # The files in end2end/tests and node/sdk/tests that belong to `main`.
 main_browser="(chat|conversation|failover|follow|job|light|members|messages|nodes|origins|reach|terminals|time|timeline)[.]spec"
@@ -242,8 +242,8 @@ e2e() {
   finish
 }
 
-# Runs the lessons without the Raft engine's validator. Some runs are broken on purpose, and the validator would stop
-# them before the client could observe the damage.
+# Runs the lessons, which show what a client sees when a part of the cluster is broken on purpose. They are built
+# without the Raft engine's validator, because it would stop a broken run before the client saw the damage.
 lessons() {
   need_rust
   WIBER_BUILD_PAGE=1 cargo build $locked --bin wiber-lessons --example hello &&

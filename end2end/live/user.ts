@@ -1,4 +1,4 @@
-// A user of the app port, with the unchanged `centrifuge` package.
+// A test user who connects to the app port through the unmodified `centrifuge` client package.
 import { Centrifuge, type PublicationContext, type Subscription } from 'centrifuge';
 import { WebSocket } from 'ws';
 import { PATIENCE_MS, retried, type Rig } from './rig.ts';

@@ -1,9 +1,9 @@
-//! Warns about two problems that only the gateway can notice: its own certificates expire, or a new cluster has
-//! replaced the known cluster.
+//! Warns about two problems that only the gateway can notice: its own certificates are about to expire, or a new
+//! cluster has replaced the known cluster.
 //!
 //! If all nodes start with empty folders, they cannot detect that an earlier cluster existed. So the gateway stores the
 //! cluster's id in two files: one in its data root, and one beside `cluster.yaml`. The second file survives a missing
-//! volume and a wrong `--data-root`. Both writes are optional, because either folder can be read-only.
+//! volume and a wrong `--data-root`. A failed write is ignored, because either folder can be read-only.
 
 use std::{
     fs,
@@ -27,7 +27,7 @@ pub(crate) struct Notices {
     https: Option<Https>,
     /// The files with the id of the last known cluster.
     files: [PathBuf; 2],
-    /// When the cluster was replaced, and the warning.
+    /// Set if another cluster has taken the place of the previous one: when that happened, and the warning to show.
     replaced: Mutex<Option<(Instant, String)>>,
 }
 
@@ -95,7 +95,8 @@ impl Notices {
         }
     }
 
-    /// Writes the cluster `id` to both files. Warns if `before` or a file held a different id. Blocks the thread.
+    /// Saves `id` as the last known cluster id, in both `files`. Warns that the cluster was replaced if `before` or one
+    /// of the files held a different id. Blocks the thread.
     fn remember_cluster(&self, id: ClusterId, before: Option<ClusterId>) {
         let read = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<ClusterId>().ok();
         let mut replaced = before;

@@ -7,7 +7,7 @@ use wiber_api::{
 };
 use wiber_protocol::{census::Census, config::NodeSpec};
 
-/// The clusters that the running nodes report.
+/// The cluster id that each running node reports. Used to detect a node that belongs to another cluster.
 pub(crate) struct OwnCluster(Census);
 
 impl OwnCluster {

@@ -168,7 +168,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether this gateway would stop or restart any node. That applies only to nodes that a gateway started.
+    /// Returns whether this gateway is responsible for stopping or restarting at least one node. It is responsible only
+    /// for nodes that a gateway started.
     pub(crate) fn has_own_nodes(&self) -> bool {
         self.slots().iter().any(|(_, slot)| {
             let current = slot.current.lock();

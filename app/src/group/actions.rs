@@ -41,7 +41,8 @@ pub(super) enum JobSelection {
     /// The offset of a job, or of its dead letter.
     One(u64),
     Matching(Filter),
-    /// A single job of a queue. The fields are the API path for job actions, the job's id and the job's serial.
+    /// A single job of a queue: `(API path for job actions, job's id, job's serial number)`. The serial number tells
+    /// apart jobs with the same id.
     Job(String, String, Option<u64>),
     /// The jobs of a queue that a query selects.
     Jobs {
@@ -57,7 +58,7 @@ pub(super) struct Request {
     /// The action: `run`, `cancel`, `redrive` or `drop`. For a queue, `redrive` is called `retry`.
     pub verb: &'static str,
     pub chosen: JobSelection,
-    /// The jobs in words, such as "job 7".
+    /// Describes the jobs for the user, such as "job 7".
     pub name: String,
 }
 
@@ -135,8 +136,8 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
         // To redrive all dead jobs, use the group's `all` request, which handles two special cases. It skips dead
-        // letters that belong to an earlier topic with the same name. It also unparks keys whose dead letters were
-        // deleted.
+        // letters that belong to an earlier topic with the same name. It also frees keys that are still blocked by a
+        // dead job whose dead letter was deleted.
         JobSelection::Matching(filter)
             if verb == "redrive"
                 && filter
@@ -250,8 +251,8 @@ impl Actions {
     }
 
     pub(super) fn request(self, request: Request) {
-        // The action covers the jobs up to the time of the shown report. Add a second, because the report can be up to
-        // a second old.
+        // Act only on jobs that the user could have seen: those up to the time of the displayed report. Add a second,
+        // because the report's data can be up to a second old.
         let until_ms = self.group.all.read(|topic| topic.at_ms) + 1_000;
         if matches!(request.verb, "cancel" | "drop") {
             self.operation.result.set(None);
@@ -263,7 +264,8 @@ impl Actions {
         }
     }
 
-    /// Adds the number of affected jobs to the confirmation question, if the request's `name` only describes a filter.
+    /// Adds the number of affected jobs to the confirmation question, unless the question already says how many there
+    /// are.
     fn add_count(self, request: &Request, until_ms: i64) {
         let is_counted = match &request.chosen {
             JobSelection::One(_) | JobSelection::Job(..) => true,

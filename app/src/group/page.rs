@@ -108,7 +108,7 @@ fn topic_and_group(path: &str) -> [String; 2] {
     .map(str::to_owned)
 }
 
-/// Loads the id of the job that is affected by `harm`. The id is empty for a user with the role `look`.
+/// Loads the id of the job that has the problem `harm`. The id is empty for a user with the role `look`.
 fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
     let offset = memo(move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
@@ -131,7 +131,7 @@ fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> 
     })
 }
 
-/// Loads the time until a worker's deferral of the whole queue ends, in milliseconds.
+/// If a worker has put the whole queue on hold (deferred it), loads the remaining time in milliseconds.
 fn load_deferred_ms(group: Group) -> Memo<Option<u64>> {
     let is_deferred = memo(move || {
         group.is_queue()
@@ -174,8 +174,8 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
             let has_others = count(&most) < all;
-            // The headline about a poison job names a single job. If there are several kinds of error, that job's error
-            // can differ from the most common error. So omit the most common error from the headline.
+            // Leave the most common error out of a headline about a poison job, if there are several kinds of error.
+            // That headline names a single job, whose error could be of another kind.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             (count(&most) > 0 && !is_doubtful)

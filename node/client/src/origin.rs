@@ -30,7 +30,7 @@ pub enum Restart {
 pub(crate) struct Origin {
     is_pattern: bool,
     cluster: Option<ClusterId>,
-    /// The index of the log entry that created the topic, so that its offsets began at 1.
+    /// The index of the log entry that created the topic. The topic's offsets began at 1 there.
     created_index: Option<u64>,
     /// The newest log index at which the reader knows that this topic existed. A topic created after this index is a
     /// different topic with the same name.
@@ -97,9 +97,9 @@ impl Origin {
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
-            // The node does not have the topic. That proves a deletion only if the node has applied the entry `seen`.
-            // `seen == 0` proves nothing: topics from log format 1 report that they were created at entry 0, even if
-            // they were created much later.
+            // The node does not have the topic. That proves a deletion only if the node has applied the log entry
+            // `seen`, by which the topic existed. If `seen` is 0, that entry is unknown: topics from log format 1 all
+            // report 0 as their creation entry.
             None => seen > 0 && line.applied_index >= seen,
         })
     }

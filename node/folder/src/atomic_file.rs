@@ -36,11 +36,11 @@ pub const TEMPORARY_EXTENSION: &str = "tmp";
 /// its metadata and cannot overwrite that file on a full disk.
 const RESERVED_BYTES: usize = 4096;
 
-/// Atomic files on the given disk.
+/// Reads and atomically replaces files on the given disk.
 #[derive(Clone)]
 pub struct DiskFiles(pub Arc<dyn Disk>);
 
-/// Atomic files on the machine's own disk.
+/// Reads and atomically replaces files on the machine's own disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsFiles;
 
@@ -92,7 +92,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Whether a replacement creates its temporary file or uses the reserved one.
+/// How to get the temporary file for replacing a file: create a new one, or reuse one that was reserved in advance.
 #[derive(Clone, Copy)]
 pub enum TemporaryFileMode {
     /// Create a new temporary file, after deleting any old one. Overwriting the old one is unsafe: after a power

@@ -10,7 +10,7 @@ use crate::{
     jobs::{JobState, ListedJob},
 };
 
-/// A kind has at most this many characters.
+/// Maximum length of the text that names a kind of error, in characters.
 const MAX_KIND_CHARS: usize = 160;
 /// The [`cause`] of a job that its worker has deferred.
 pub const DEFERRED_CAUSE: &str = "deferred by its worker";

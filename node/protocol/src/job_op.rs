@@ -14,14 +14,14 @@ use crate::{
     work_op::Receipt,
 };
 
-/// The hidden topic with the *notes* of all jobs: their results, errors, steps and signals. Clients cannot access this
-/// topic, because its name contains a space, which is invalid in their commands.
+/// The hidden topic that stores the results, errors, steps and signals of all jobs. Its records are called *notes*.
+/// Clients cannot access it, because its name contains a space, which their commands do not allow.
 pub const NOTES_TOPIC: &str = "job notes";
-/// `HEADER_CONTENT_TYPE` and `HEADER_ERROR_KIND` are headers of a note. If a result was not stored, its note has
-/// [`crate::jobs::HEADER_RESULT_ERROR`] instead.
+/// `HEADER_CONTENT_TYPE` is a header on a job's stored result, and `HEADER_ERROR_KIND` on its stored error. If a result
+/// could not be stored, the record in its place has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
-/// The header of an error note that names the join whose children have caused the error.
+/// A header on a job's stored error. If child jobs caused the error, it names the step that waited for them.
 pub const HEADER_FAILED_JOIN: &str = "failed-join";
 /// The header of a cancellation that asks the jobs' workers to kill the handlers' processes. It takes effect from log
 /// format 6 on.
@@ -37,9 +37,10 @@ pub enum JobOp {
         queue: Arc<str>,
         receipt: Receipt,
     },
-    /// The record joins a queue's group or pulls from it. The value describes the worker that makes the request.
+    /// The record is a worker's request to join a queue's consumer group, or to pull jobs from it. The value describes
+    /// the worker.
     Worker(Arc<WorkerInfo>),
-    /// The record is not a message. It retries or cancels the jobs with these serials.
+    /// The record is a command to retry or cancel jobs. `serials` are the numbers that identify these jobs.
     Steer {
         steering: Steering,
         serials: Vec<u64>,
@@ -68,7 +69,7 @@ impl JobOp {
 pub enum Cancellable {
     /// Cancels the message only if it was written at this position of the log.
     At { log_index: u64, ordinal: u32 },
-    /// Cancels the message only if it is a plain message or a job of this user.
+    /// Cancels the message only if it is not a job, or is a job that this user enqueued.
     Own(Option<Arc<str>>),
 }
 
@@ -90,7 +91,8 @@ pub struct Terms {
     /// The user who enqueues the job. `None` in a cluster without users.
     pub user: Option<Arc<str>>,
     pub may_replace: Replaceable,
-    /// Whether a duplicate id of this job fails its whole batch. The job then has the same outcomes as a plain message.
+    /// Whether to treat a duplicate id as for a plain message: it fails the job's whole batch, and is reported with the
+    /// same outcomes.
     pub is_sole: bool,
 }
 
@@ -107,12 +109,12 @@ pub enum JobOutcome {
     Delayed {
         serial: u64,
     },
-    /// Nothing was stored, because the job with this `serial` has the same id. `serial` is 0 if that job's details are
-    /// deleted.
+    /// The job was not stored, because an existing job has the same id. `serial` identifies that existing job, or is 0
+    /// if its details are deleted.
     Repeated {
         serial: u64,
     },
-    /// Nothing was stored, because the existing job with this `serial` has the same unique name.
+    /// The job was not stored, because an existing job has the same unique name. `serial` identifies that existing job.
     Kept {
         serial: u64,
     },
@@ -134,8 +136,8 @@ pub enum JobOutcome {
     StepRefused(StepRefusal),
 }
 
-/// Returns the serial of a job that was stored at `offset` without a delay: twice the offset. Odd serials are left for
-/// delayed jobs.
+/// Returns the serial (the number that identifies a job in its queue) of a job that was stored at `offset` without a
+/// delay. It is twice the offset, which leaves the odd numbers for delayed jobs.
 pub fn serial_at(offset: u64) -> u64 {
     offset.wrapping_mul(2)
 }

@@ -19,14 +19,15 @@ use crate::{
     wire, wire_with,
 };
 
-/// The name prefix of conversation topics. The first message creates settings for the topic, so the cluster's
-/// `retention` does not apply to it.
+/// The name prefix of conversation topics. Such a topic gets its own settings with its first message, so the
+/// cluster-wide `retention` does not apply to it.
 pub const CONVERSATION_PREFIX: &str = "dm:";
 
 /// A change to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicAction {
-    /// Creates the topic. A topic that was deleted recently continues after its old offsets, unless `from_one` is set.
+    /// Creates the topic. If a topic of this name was deleted recently, the new offsets continue after the old ones,
+    /// unless `from_one` is set.
     Create { settings: TopicPolicy, from_one: bool },
     /// Changes the named settings and leaves the others.
     Set(Values),
@@ -64,7 +65,7 @@ impl TopicAction {
     }
 }
 
-/// Selects the encoding for values that are settings of a topic.
+/// A marker type that tells `wire!` to encode `Values` as the settings of a topic.
 struct TopicSettingsStyle;
 
 wire! { Compact:

@@ -48,7 +48,7 @@ pub const MAX_RATE_PPB: i64 = 2_500_000;
 /// `MAX_RATE_PPB`, this is an assumption.
 pub const MAX_WANDER_PPB: i64 = 5_000;
 
-/// Returns the offset that accumulates in `span_ns` at a rate difference of `rate_ppb`.
+/// Returns how far two clocks drift apart in `span_ns`, if their rates differ by `rate_ppb` parts per billion.
 pub fn drift_offset_ns(span_ns: i64, rate_ppb: i64) -> i64 {
     let ns = i128::from(span_ns) * i128::from(rate_ppb) / 1_000_000_000;
     i64::try_from(ns).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })

@@ -26,7 +26,7 @@ pub struct Attention {
     pub items: Vec<AttentionItem>,
     /// The total number of problems, including the ones that `items` does not list individually.
     pub count: u64,
-    /// The age of the items about topics and groups, in milliseconds. Only set if these items cannot be refreshed now.
+    /// How old the listed problems of topics and groups are, in milliseconds. Only set if they cannot be refreshed now.
     pub age_ms: Option<u64>,
     /// The totals over all queues, if known. They have the same age as the items.
     #[serde(default)]
@@ -37,7 +37,8 @@ pub struct Attention {
     pub has_sample: bool,
     /// Whether the sample traffic is stopped, and the cluster has few topics.
     pub can_start_sample: bool,
-    /// While the sample traffic runs, whether its order 4711 is shipped.
+    /// Whether the order 4711, an example order in the sample traffic, has been shipped. Set only while the sample
+    /// traffic runs.
     pub is_sample_solved: Option<bool>,
 }
 
@@ -62,9 +63,11 @@ impl AttentionItem {
     }
 }
 
-/// Maps `(queue, offset)` to the job id, for the jobs that a group's problems (harms) mention. Reports contain no job
-/// ids, because every role is allowed to read reports. So a caller with the right to see ids looks them up separately.
-/// If an id is empty or missing, the description says "a job".
+/// Maps `(queue, offset)` to the job id, for the jobs that the description of a group's problems mentions. If an id is
+/// empty or missing, the description says "a job".
+///
+/// The ids are not part of the group's report, because every role can read reports. A caller with the right to see ids
+/// looks them up separately.
 pub type JobIds = BTreeMap<(String, u64), String>;
 
 impl Attention {
@@ -234,7 +237,7 @@ pub fn describe_harm(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -
 pub fn describe_lane_wait(group: &str, why: LaneWait) -> String {
     match why {
         _ if group != QUEUE_GROUP => why.text().to_owned(),
-        // Name both causes, because a lane counts its sleeping and retrying jobs together.
+        // Mention both sleep and backoff, because a lane counts its sleeping and retrying jobs together.
         LaneWait::Backoff => "the end of a sleep or a backoff".to_owned(),
         _ => why.text().replace("group", "queue"),
     }

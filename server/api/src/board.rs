@@ -26,8 +26,8 @@ pub struct ErrorKind {
     pub text: String,
     pub retrying: u64,
     pub dead: u64,
-    /// The value of `after` that skips directly to the first retrying job. `after_letter` does the same for the first dead
-    /// job.
+    /// To list the jobs with this kind of error, pass this value as `after` to skip directly to the first retrying one.
+    /// Pass `after_letter` to skip to the first dead one.
     pub after: u64,
     pub after_letter: u64,
 }
@@ -44,11 +44,11 @@ pub struct Charts {
     pub oldest_ms: Vec<Option<f64>>,
 }
 
-/// The result of one request for many jobs.
+/// The result of a request that acts on many jobs at once.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Handled {
-    /// The number of jobs that this request has changed, or counted.
+    /// The number of jobs that this request has changed. If the request only counts, the number of matching jobs.
     pub count: u64,
     /// If more jobs may match, the value of `after` for the next request.
     pub next_after: Option<u64>,
@@ -57,7 +57,7 @@ pub struct Handled {
     /// The dead letters that a redrive has left out, because they come from a deleted topic of the same name.
     #[serde(default)]
     pub outdated: u64,
-    /// The dead jobs that a redrive has left out, because other jobs have their unique names.
+    /// The number of dead jobs that a redrive has left out, because their unique names are now held by other jobs.
     #[serde(default)]
     pub skipped: u64,
 }

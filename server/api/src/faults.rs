@@ -31,17 +31,17 @@ pub struct Scenario {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Playback {
     pub scenario: Scenario,
-    /// One publish for every 500 ms.
+    /// The scenario's test publishes. One is sent every 500 ms.
     pub publishes: Vec<TimedPublish>,
-    /// The number of publishes that began before the healing. `null` until the healing.
+    /// The number of publishes that began before the faults were healed. `null` until they are healed.
     pub healed_after: Option<usize>,
     /// A sentence for each failure to heal.
     pub not_healed: Vec<String>,
-    /// Whether the last publish has ended.
+    /// Whether the scenario's last publish has ended.
     pub is_over: bool,
 }
 
-/// A publish of a scenario. Both fields are `null` while it waits.
+/// The outcome of a publish in a fault scenario. Both fields are `null` until the publish has ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TimedPublish {

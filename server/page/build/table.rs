@@ -75,8 +75,8 @@ impl Table {
         self.store("site.rs", format!("&[\n{}]\n", self.rows.concat()).as_bytes())
     }
 
-    /// Stores the current file's content in one `encoding`, before the file's row is added. Returns the Rust expression
-    /// that embeds these bytes.
+    /// Stores the file that is being added, in one `encoding`. Call it before adding the file's row to the table.
+    /// Returns the Rust expression that embeds these bytes.
     fn embed_encoding(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
         let name = format!("{}.{encoding}", self.rows.len());
         self.store(&name, bytes)?;

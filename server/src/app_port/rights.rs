@@ -47,7 +47,7 @@ impl RightSet {
     }
 }
 
-/// One item of the claim `caps`.
+/// One item of the list `caps` in a user's JWT: some channels, and what the user may do in them.
 #[derive(Debug, Deserialize)]
 pub(super) struct Capability {
     channels: Vec<String>,
@@ -91,7 +91,7 @@ pub(super) struct Rights {
     pub has_conversations: bool,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     pub caps: Vec<Capability>,
-    /// The channels in the claim `channels`, which grants only the right to subscribe.
+    /// The channels that the token lists in its JWT claim `channels`. The user can only subscribe to these.
     pub claimed: Vec<String>,
     /// The rights from the claim `allow` of each subscription token, by channel. An entry is removed when its
     /// subscription ends.

@@ -45,7 +45,7 @@ const MAX_LOCAL_READS: usize = 16;
 const READ_PERMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
-/// The size of one client in the list of present clients, without its name and `info`.
+/// The bytes that one client takes up in a channel's presence list, not counting its name and `info`.
 const CLIENT_BYTES: usize = 100;
 /// The health check waits this long, which is more than an election takes.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,7 +95,8 @@ impl Store {
 
     /// Returns whether the gateway reaches a majority of the nodes. Without a majority, no user can connect.
     pub(super) async fn is_ready(&self) -> bool {
-        // The user's name does not matter here. Concurrent checks share one strong read.
+        // Test the majority with a strong read: look up whether an arbitrary user, `-`, was removed. Concurrent checks
+        // share one such read.
         matches!(
             timeout(READY_TIMEOUT, self.client.removal_of("-")).await,
             Ok(Ok(_))
@@ -177,9 +178,9 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // A history request skips the cache and always runs the queue check. The check is a strong read, so it
-                // fails without a majority. That failure is wanted: without a majority, the topic's offset range could
-                // be outdated.
+                // For a history request, bypass the cache and always ask the cluster whether the channel is a queue.
+                // That is a strong read, so the request fails without a majority. It should, because the topic's offset
+                // range could then be outdated.
                 || right != Right::History && self.is_cached_non_queue(channel)
                 || !self
                     .queue_check
@@ -218,8 +219,8 @@ impl Store {
         self.plain_topics.lock().contains(topic)
     }
 
-    /// Caches that `topic` is not a queue. Call this only after the cluster has confirmed it. A cache hit must not renew the
-    /// entry.
+    /// Remembers that `topic` is not a queue. Call this only on a fresh answer from the cluster, never on a cache hit,
+    /// which could keep an outdated entry alive.
     fn cache_non_queue(&self, topic: &str) {
         let mut topics = self.plain_topics.lock();
         if topics.len() < MAX_KNOWN_TOPICS {

@@ -17,8 +17,8 @@ use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};
 
 use super::event_texts::EventText;
 
-/// Every node gains cluster time soon after its start. This is listed as an event only if it takes longer than this
-/// time.
+/// A node normally learns the cluster time within this many milliseconds of its start. Learning it is listed as an
+/// event only if it takes longer.
 const USUAL_START_MS: u64 = 5_000;
 
 /// The text of an event about a clock, and the id of the node that the clock belongs to.

@@ -23,7 +23,8 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct ExplainLargeHead<S> {
     stream: S,
-    /// The unsent part of the refusal, and the timer that ends the discarding of the request.
+    /// Set once the request is refused. Holds the unsent bytes of the error response, and a timer that limits how long
+    /// the rest of the request is read and discarded.
     refusal: Option<(Bytes, Pin<Box<Sleep>>)>,
 }
 

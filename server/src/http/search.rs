@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         )
 }
 
-/// The end of the range at which a search begins.
+/// Whether a search begins at the newest or at the oldest record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum SearchOrder {
@@ -64,7 +64,7 @@ struct SearchQuery {
     from: Option<u64>,
     /// Searches only below this offset.
     before: Option<u64>,
-    /// In microseconds since the Unix epoch.
+    /// Stored here in microseconds since the Unix epoch, although the request gives seconds.
     #[schemars(
         with = "Option<f64>",
         description = "Searches only from this time on, in Unix seconds."

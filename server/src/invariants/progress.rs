@@ -23,9 +23,11 @@ pub(super) fn check_commit_index(before: &NodeStatus, now: &NodeStatus) -> Outco
     Err(violation(facts, &[&now.id], Some(before.commit_index)))
 }
 
-/// Checks that offsets have no gaps. Each stored record uses one offset. So the sum of all topics' newest offsets
-/// cannot rise by more than the number of new records. A smaller rise is not a violation, because the remaining records
-/// could be in deleted or unlisted topics. But it does not count as a passed check either.
+/// Checks that offsets have no gaps, by comparing two statuses of a node.
+///
+/// Each stored record uses one offset. So the sum of all topics' newest offsets must not rise by more than the number
+/// of new records. A smaller rise counts as neither a pass nor a violation, because some of the new records could be in
+/// deleted or unlisted topics.
 pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));

@@ -1,4 +1,4 @@
-//! Turns a job's attempts and steps into the rows of its waterfall.
+//! Turns a job's attempts and steps into the rows of its waterfall chart, which shows them on a timeline.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::job) enum Kind {
-    /// The job is in its queue.
+    /// The job is waiting in its queue.
     #[default]
     Idle,
     Attempt,
@@ -117,8 +117,8 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     let first_ms = job.attempts.first().map(|first| first.started_ms);
     let before = match job.offset.map(serial_at) {
         None => "delayed",
-        // A job's serial is normally computed from its offset. A delayed job is assigned its serial before it has an
-        // offset, and keeps that serial. So a mismatch shows that the job was delayed.
+        // Detect whether the job was delayed. A job's serial number is normally computed from its offset. But a delayed
+        // job gets its number before it has an offset, so the two do not match.
         serial if serial != job.serial => "delayed, then in the queue",
         _ => "in the queue",
     };

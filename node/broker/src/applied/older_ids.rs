@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_state::WakeupHash;
 
-/// The cached ids, keyed by `(queue name, group id)`. A queue's entry is removed when it has no older jobs left.
+/// The cached job ids, keyed by `(queue name, group id)`. Only jobs from before their queue began to store job details
+/// are cached. A queue's entry is removed when it has no such jobs left.
 pub(crate) type OlderIds = BTreeMap<(String, u64), CachedJobIds>;
 
 pub(crate) struct CachedJobIds {
-    /// `(hash of the job's id, serial)` for each job.
+    /// `(hash of the job's id, serial number that identifies the job in its queue)` for each job.
     pub serials: BTreeSet<(WakeupHash, u64)>,
     /// The ids of the jobs below this offset have not been read from the log yet.
     pub unread_below: u64,

@@ -24,7 +24,8 @@ use super::{
 /// The opened index and the restored state.
 pub(crate) struct OpenedIndex {
     pub index: Index,
-    /// The newest state in the files that is not ahead of the log. The caller must apply the later log entries to it.
+    /// The newest saved state that does not reach beyond the log's end. The caller must apply the later log entries to
+    /// it.
     pub state: State,
     /// One message, with path and reason, for each segment file that was deleted because it was damaged or reached
     /// beyond the log's end. The oldest file comes first. These segments are rebuilt when the log entries are applied
@@ -112,10 +113,12 @@ pub(crate) fn open(
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
-        // Repeat the last cut (the deletion of the log's start), in case the node stopped in the middle of it. A cut
-        // normally waits until `cut_entry`, the log entry that ordered it, is on disk. Do not wait if the cut's
-        // snapshot is already on disk. If that snapshot came from another node, this node's log might not contain
-        // `cut_entry` at all.
+        // Repeat the last *cut* (the deletion of the log's oldest entries), in case the node stopped in the middle of
+        // it.
+        //
+        // A cut normally waits until `cut_entry`, the log entry that ordered it, is on disk. Skip that wait if the
+        // snapshot that replaces the deleted entries is already on disk. The snapshot could have come from another
+        // node, and then this node's log might not contain `cut_entry` at all.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.push_job_front(IndexFileJob::Cut {
             at,
@@ -131,8 +134,9 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Restores the state from the snapshot at the cut and the later segments, up to the first gap. Deletes all other
-    /// segment files, and adds a message to `dropped` for each one that is damaged or ends after the log.
+    /// Restores the state from the snapshot `cut`, which replaces the deleted start of the log, and from the index
+    /// segments after it, up to the first gap. Deletes all other segment files. Adds a message to `dropped` for each
+    /// one that is damaged or reaches beyond the log's end.
     fn restore(&self, cut: Snapshot, dropped: &mut Vec<String>) -> io::Result<State> {
         let Snapshot {
             checkpoint,
@@ -148,8 +152,8 @@ impl Index {
         let last_entry = self.log.last().map(|(_, index)| index);
         for first in self.saved_segments()? {
             let path = self.dir.join(segment_file_name(first));
-            // Use only the segment that begins at `next`. Any other segment lies before the retention cut or after a
-            // gap.
+            // Use only the segment that begins at `next`. Any other segment is either obsolete, because retention has
+            // deleted its entries, or comes after a gap.
             match (first == next).then(|| self.read_segment_changes(&path, first, &saved)) {
                 Some(Ok((meta, changes))) if Some(meta.last.index) <= last_entry => {
                     saved.add(changes).map_err(invalid_data_error)?;

@@ -103,7 +103,7 @@ impl Session {
         Ok(replica)
     }
 
-    /// Returns the replica once it has applied this session's changes of topics.
+    /// Returns this node's replica, after waiting until it has applied the changes that this session made to topics.
     pub(super) async fn local_replica(&self) -> Result<Arc<Replica>, AccessError> {
         let replica = self.broker.serving_replica()?;
         self.memory.own_writes.await_changes(&replica).await;

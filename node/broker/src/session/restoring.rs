@@ -55,7 +55,7 @@ impl Session {
         checked.inspect_err(|error| self.audit("restore topic", "-").end(Outcome::refused(error)))
     }
 
-    /// Commits the batches of a request.
+    /// Commits the batches of records in a restore request.
     pub async fn restore(&self, request: Request) -> Result<Standing, RestoreError> {
         self.check_restorer()?;
         let batches: Option<Vec<_>> = request

@@ -11,8 +11,8 @@ use crate::{
 /// How often the limits are checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// For this long after the node's start, the format of a new log is checked every `FOUNDING_PERIOD`. So a new cluster
-/// switches to the newest format almost at once.
+/// For this long after its start, a node with a new log checks the log's format often: every `FOUNDING_PERIOD`. That
+/// lets a new cluster switch to the newest format almost at once.
 const FOUNDING_PHASE_DURATION: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);

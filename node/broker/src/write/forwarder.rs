@@ -110,9 +110,11 @@ impl Forwarder {
             let Some(mut batch) = batch.refuse_above_format(readable) else {
                 continue;
             };
-            // If the leader can read `REVOCATIONS_FORMAT`, encode in that format or a newer one, because older formats
-            // omit the records' senders. The log's format is no safe guide: the cluster can have switched before this
-            // node learns of it. A format newer than the log's is harmless, because the leader re-encodes the records.
+            // Formats before `REVOCATIONS_FORMAT` omit the records' senders. So use at least that format whenever the
+            // leader can read it.
+            //
+            // Do not go by the log's format alone, because the cluster can have switched without this node knowing yet.
+            // Too new a format is harmless, because the leader re-encodes the records.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {

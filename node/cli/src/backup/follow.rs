@@ -1,6 +1,6 @@
-//! `wiber backup --follow`: one thread stores the new log entries every two seconds. Other threads take bases and delete old
-//! files (`bases.rs`), check the stored files (`watch.rs`, `scrubber.rs`) and report to the nodes. The store holds all the
-//! state that a restart needs.
+//! `wiber backup --follow`: a continuous backup. One thread stores the new log entries every two seconds. Other threads
+//! take full backups (*bases*) and delete old files (`bases.rs`), check the stored files (`watch.rs`, `scrubber.rs`),
+//! and report to the nodes. Everything that this command needs after a restart is kept with the backup.
 
 use std::{
     sync::{
@@ -38,12 +38,12 @@ use crate::{
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long storing the last entries may take after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A piece (a file of log entries) that contains only ticks is stored at most once per this period. Ticks are entries
-/// that only advance the cluster's clock, and an idle cluster with timers writes up to one a second. They need no
-/// prompt backup, because a restored cluster fires the same timers without them.
+/// If the only new log entries are ticks, they are backed up at most once per this period. Ticks are entries that only
+/// advance the cluster's clock. An idle cluster with timers writes up to one a second. They are not urgent, because a
+/// restored cluster fires the same timers without them.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
 
-/// The state that the backup's threads share while this process holds the claim on the store.
+/// The state that the backup's threads share while this process has the exclusive right to write to the backup store.
 pub(super) struct Follower<'a> {
     pub store: &'a Store,
     pub roster: &'a Roster,
@@ -156,8 +156,8 @@ fn follow(
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
-        // Pause before claiming the store again. The claim rewrites the head file, which may have been written just
-        // now, and some servers refuse frequent writes of one key.
+        // Pause before trying again to become the backup store's only writer. That rewrites the store's head file,
+        // which may have been written just now, and some servers refuse frequent writes to the same object.
         thread::sleep(ROUND_INTERVAL / 2);
     }
     Ok(())
@@ -169,7 +169,8 @@ fn is_tick(entry: &Entry) -> bool {
 }
 
 impl Follower<'_> {
-    /// Runs the backup's threads under `claim`, until one of them ends.
+    /// Runs the backup's threads until one of them ends. `claim` is this process's exclusive right to write to the
+    /// backup store.
     fn run_threads(&self, mut claim: WriterClaim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
         let end = |result: anyhow::Result<()>| {
             self.has_ended.store(true, Relaxed);
@@ -190,7 +191,7 @@ impl Follower<'_> {
         })
     }
 
-    /// Sleeps for `time`, or until the claim ends. Returns false if the claim has ended.
+    /// Sleeps for `time`. Wakes early and returns false if this process stops being the backup store's writer.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         while !self.has_ended.load(Relaxed) && Instant::now() < until {
@@ -294,7 +295,8 @@ impl Follower<'_> {
         );
     }
 
-    /// Keeps reporting to the nodes until the claim ends, even while requests to the store fail.
+    /// Keeps reporting to the nodes, even while requests to the backup store fail. Stops when this process is no longer
+    /// the store's writer.
     fn keep_reporting(&self) {
         self.report();
         while self.pause(ROUND_INTERVAL / 2) {

@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// Formats three tables, separated by empty lines: the nodes, their measurements, and the clocks that are considered
-/// false.
+/// wrong.
 pub(super) fn render(nodes: &[NodeClock], style: Style) -> String {
     format!(
         "{}\n{}\n{}",
@@ -86,7 +86,7 @@ mod tests {
         }
     }
 
-    /// Returns four nodes: n1 is healthy, n2's clock is false, n3 is down, n4 has just started.
+    /// Returns four nodes: n1 is healthy, n2's clock is wrong, n3 is down, n4 has just started.
     fn cluster() -> [NodeClock; 4] {
         let off = |off_ms, reason: &str| Falseticker {
             id: "n2".to_owned(),

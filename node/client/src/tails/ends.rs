@@ -1,8 +1,8 @@
 //! Finds the end offsets of many topics in one batch.
 //!
-//! The client sends one subscription to new records, followed by local reads. A node answers that subscription only
-//! after it has applied all committed entries, so the reads are up to date. A strong read would fail without a
-//! majority, but the subscription still succeeds.
+//! Strong reads would fail without a majority, so the client uses local reads. To make sure that these are up to date,
+//! it first subscribes to new records. A node answers that subscription only after it has applied all committed
+//! entries, and needs no majority for it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -65,9 +65,9 @@ pub(super) async fn serve_end_requests(client: Arc<Inner>, mut questions: mpsc::
     }
 }
 
-/// Finds a node that answers a strong read, and makes it the preferred node. A node that is cut off from the majority
-/// still accepts subscriptions, but reports outdated end offsets. It must be used only if no node answers the strong
-/// read.
+/// Finds a node that answers a strong read, and makes it the preferred node. This avoids a node that is cut off from
+/// the majority, which still answers but reports outdated end offsets. Such a node is used only if no node answers the
+/// strong read.
 async fn prefer_current_node(client: &Inner, topic: &str) {
     let confirm = |node: usize| {
         Box::pin(async move { client.check_up_to_date(node, topic, None).await.map(|()| node) })
@@ -152,8 +152,9 @@ async fn request_topic_ends(wire: &mut Wire, open: &mut WaitingCallers) -> Resul
 fn parse_topic_end(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
     let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
     let (log_start_offset, next_offset) = match Reply::parse(&read) {
-        // `ORIGIN` found no topic, so report it as empty even if the read found records. The topic may have been
-        // created between the two answers, and its offsets must not be combined with the older origin.
+        // `ORIGIN` found no topic, so report the topic as empty. The read can still have found records, if the topic
+        // was created between the two answers. Their offsets must not be paired with an `ORIGIN` answer from before
+        // that creation.
         Some(Reply::ReadEnd { .. }) if origin.created_index.is_none() => (1, 1),
         Some(Reply::ReadEnd {
             high_watermark,

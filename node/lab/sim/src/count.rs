@@ -316,8 +316,9 @@ impl Counters {
         }
     }
 
-    /// Returns the names of the counters that are zero. If `scenario` is `steps` or `pairs`, checks only that scenario's
-    /// counters. Otherwise checks all other counters.
+    /// Returns the names of the counters that are zero. The scenarios `steps` and `pairs` have their own counters, so
+    /// if `scenario` names one of them, only its counters are checked. With `None`, only the counters that belong to
+    /// neither are checked.
     pub fn zero_counter_names(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())

@@ -67,8 +67,8 @@ pub struct Host {
     pub first_log_format: AtomicU32,
     /// Whether this node's `cluster.yaml` has a shorter retention than the files of the other nodes.
     pub has_stale_file: AtomicBool,
-    /// The size of the log's reserve in bytes, or 0 for the default. If set, each log file is four times this size, the
-    /// same ratio as on a real node.
+    /// How many bytes of disk space the log reserves, or 0 for the default. If set, each log file is four times this
+    /// size, the same ratio as on a real node.
     pub reserve_bytes: AtomicU64,
     pub index: usize,
     pub name: String,

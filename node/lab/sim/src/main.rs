@@ -70,7 +70,8 @@ fn main() -> ExitCode {
 }
 
 impl Args {
-    /// Returns the option of the scenario that replaces the usual clients, if there is one.
+    /// Returns the command-line flag that selected a special scenario, with a leading space. Returns an empty string if
+    /// the simulation runs the usual clients.
     fn scenario(&self) -> &'static str {
         match (self.restored, self.filling, self.full_queue) {
             (true, ..) => " --restored",

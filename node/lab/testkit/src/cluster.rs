@@ -187,8 +187,9 @@ impl Cluster {
             self.start_node(at);
         }
         let leader = self.wait_for_leader();
-        // Wait until the new cluster has switched from log format 1 to its own format. Skip the wait for released
-        // versions, because their clusters begin in format 1. A released version has no `commit` field in its status.
+        // Wait until the new cluster has switched from log format 1 to a newer one. Do not wait if the nodes run a
+        // released version, which does not switch by itself. Such a node is recognized by the missing `commit` field in
+        // its status.
         wait_for("a new cluster has its log format", TIMEOUT, || {
             let status = self.status(leader)?;
             (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())
@@ -215,8 +216,8 @@ impl Cluster {
         self.path("cluster.yaml")
     }
 
-    /// Writes a separate configuration file for one node: the common file with `text` appended. Call it for the first
-    /// time before the node starts.
+    /// Writes a separate configuration file for one node: the common file with `text` appended. The first call must
+    /// come before the node starts, or the node keeps using the common file.
     pub fn configure_node(&self, at: usize, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         fs::write(self.own_config(at), config + text).expect("a configuration");

@@ -152,9 +152,11 @@ impl Request {
     }
 }
 
-/// Versions before log format 4 stop reading after `network`. They infer the sender's log format from the first field,
-/// the frame version. So a node that is pinned to an older log format writes a lower frame version into the first
-/// field, and writes its real frame version after `network`. The reader ignores any fields that later versions append.
+/// The layout stays readable for Wiber versions before log format 4. They stop reading after `network`, and infer the
+/// sender's log format from the first field, the frame version. So a node that is pinned to an older log format puts a
+/// lower frame version there, and writes its real one after `network`.
+///
+/// The reader ignores any fields that later versions append.
 impl Wire<Fixed> for Hello {
     fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.frames.min(self.max_format.frames()));

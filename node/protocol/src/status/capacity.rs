@@ -44,7 +44,7 @@ pub struct LimitsStatus {
     /// on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleeping_jobs: Option<LimitUse>,
-    /// The number of stored steps. Only the steps and children of unfinished and dead jobs count.
+    /// The number of stored steps. This count and `child_jobs` cover only jobs that are unfinished or dead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_steps: Option<LimitUse>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -11,7 +11,7 @@ use crate::{
     work::{GroupChanges, OnExhausted, Order},
 };
 
-/// The tag of a `Define` before [`TAGGED_FORMAT`].
+/// The tag of `WorkAction::Define` in log formats before [`TAGGED_FORMAT`], which write the settings in a fixed order.
 const TAG_POSITIONAL_DEFINE: u8 = 0;
 
 wire! { Compact:
@@ -82,7 +82,7 @@ impl WorkOp {
     }
 }
 
-/// Writes the six settings of log format 3, by position.
+/// Writes the six group settings that log format 3 has, in a fixed order and without their names.
 fn put_changes(out: &mut BytesMut, changes: &GroupChanges) {
     let by_key = changes.order.map(|order| order == Order::Key);
     let holds = changes.on_exhausted.map(|then| then == OnExhausted::Hold);

@@ -1,4 +1,4 @@
-"""Tasks: functions that run as jobs. The job's name is the task's name, and the job's data maps parameter names to
+"""Tasks: functions that run as jobs. A job is named after its task. Its data is a mapping from parameter names to
 arguments.
 """
 
@@ -161,7 +161,7 @@ class Task(TaskCall[P, T]):
         return typing.cast(T, self.function(*args, **kwargs))
 
     def job(self, id: str | int) -> JobHandle[T]:
-        """Like `Queue.job`, and the result has this task's type."""
+        """Like `Queue.job`, but the job's result is typed as this task's return type."""
         return self._typed(self.queue.job(id))
 
     @functools.cached_property

@@ -193,8 +193,8 @@ class MadeJob(Job):
         return None
 
     def _store(self, write: Write) -> bool:
-        """Stores a step, a wait or a piece of a join in memory. Returns true if the handler continues, and false if
-        the job goes to sleep.
+        """Stores in memory what a handler has sent: a step, a wait for a signal, or a batch of child jobs. Returns
+        true if the handler continues, and false if the job goes to sleep.
         """
         if write.kind == "join":
             return self._store_piece(write)

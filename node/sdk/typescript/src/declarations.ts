@@ -68,9 +68,9 @@ export class Declarations {
   }
 
   /**
-   * Returns the declaration for read-only requests, which creates the queue if it is missing but changes no
-   * settings. If the full declaration has already been sent, returns the full declaration instead, so that the
-   * client sends no second declaration.
+   * Returns the declaration to use for a read-only request. Normally that is a variant of `declaration` that
+   * creates a missing queue but changes no settings. If `declaration` itself has already been sent, returns it
+   * unchanged, so that nothing more is sent.
    */
   forReader(declaration: string): string {
     return this.has(declaration) ? declaration : declaration.trimEnd() + READER;
@@ -94,8 +94,8 @@ export class Declarations {
 
   async #send(cluster: Asker, declaration: string, by = "use"): Promise<void> {
     const [name, isReader] = [queueOf(declaration), declaration.endsWith(READER)];
-    // Before log format 5, every declaration applies its settings. So a reader declares the queue only if it is
-    // missing.
+    // A caller that only reads must not overwrite the queue's settings. Before log format 5, every declaration would do
+    // that, so declare the queue only if it is missing.
     if (isReader && !(await cluster.hasRecords())) {
       if ((await cluster.ask(line(["QUEUES"], { name }))).document<unknown[]>().length > 0) return;
     }

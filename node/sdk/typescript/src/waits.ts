@@ -15,8 +15,8 @@ import { after, Latch } from "./time.js";
 /** The maximum number of waits that a node accepts on one connection. Further waits get another connection. */
 const MAX_WAITS = 65_536;
 /**
- * The interval between pings, which detect a frozen node. A node that is cut off from the cluster needs no
- * detection, because it closes every connection that has waits.
+ * The interval between pings, which detect a frozen node. Pings are not needed to detect a node that is cut off
+ * from the cluster: that node itself closes every connection on which a client waits for jobs.
  */
 const PING_MS = 1_000;
 const PAUSE_MS = 50;

@@ -21,8 +21,8 @@ use crate::{
     ids::{content_hash, without_trace},
 };
 
-/// The running job that sends an atomic batch, together with its acknowledgement or with a step. New jobs in the batch
-/// are allowed to reuse this job's unique name.
+/// Identifies the running job that has sent an atomic batch, as part of its acknowledgement or of a step. New jobs in
+/// the batch are allowed to reuse this job's unique name.
 #[derive(Clone, Copy)]
 pub(super) struct SendingJob<'a> {
     pub queue: &'a str,
@@ -37,22 +37,22 @@ pub(super) struct SendingJob<'a> {
 pub(super) struct NeededCapacity<'a> {
     /// Whether an atomic batch is being checked, rather than a single record.
     pub(super) is_batch: bool,
-    /// Whether the record is a job's result for `results.<queue>`. A result counts towards the limit of ended jobs
-    /// instead of the limit of tracked records.
+    /// Whether the record is a job's result for `results.<queue>`. A result counts towards the limit on ended jobs,
+    /// instead of the limit on records with a key or a time to live.
     is_result: bool,
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
-    /// The number of delayed jobs that the batch will replace. `cancelled` is an upper bound for the number of
-    /// non-delayed jobs that the batch will replace.
+    /// How many existing jobs the batch will replace. `freed_delayed` counts the delayed ones. `cancelled` is an upper
+    /// bound for the others.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
     pub(super) author: Option<SendingJob<'a>>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
-    /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. A new record can free
-    /// space by replacing an older record of its key. This set ensures that the freed space is credited only once for
-    /// each key.
+    /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. There, a new record
+    /// can free space by replacing an older record of its key. The set prevents counting that space twice if the batch
+    /// repeats a key.
     keys: BTreeSet<(&'a str, &'a str)>,
     /// The number of messages that each subject will have. Used only if the stream refuses messages for a full subject.
     pub(super) subjects: BTreeMap<&'a str, u64>,
@@ -141,9 +141,9 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // Refuse to release a job that is on hold, that is, waiting for another job with the same unique name. This
-            // is a race: the leader found this job due, but before the release was applied, the other job was retried
-            // and reclaimed the name.
+            // Refuse to release a delayed job that is on hold, waiting for another job with the same unique name. That
+            // happens in a race: the leader found this job due, but before the release was applied, the other job was
+            // retried and took the name back.
             let is_held = |due| due == DueTime::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))
@@ -187,8 +187,9 @@ impl State {
 
     /// Returns the outcome for a record whose id is already in the dedup window, or `None` for a new id.
     ///
-    /// First compares the record with its trace headers, to match entries that were stored before log format 4. If that
-    /// gives a conflict, compares again using `dedup_form`, which strips the trace headers from format 4 on.
+    /// From log format 4 on, messages are compared without their trace headers, but older entries were stored with
+    /// them. So this first compares the record as it is. If that gives a conflict, it compares the record's
+    /// `dedup_form`, which has no trace headers from format 4 on.
     pub(super) fn duplicate_outcome(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_duplicate_outcome(record, topic)? {
             PublishOutcome::Conflict => self.exact_duplicate_outcome(&self.dedup_form(record), topic),
@@ -224,8 +225,8 @@ impl State {
             .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
-    /// Returns whether `record` is *light* (see [`crate::Row::is_light`]). All light records of one key together count
-    /// as a single record towards the limit of tracked records.
+    /// Returns whether `record` is *light*, that is, cheap to track (see [`crate::Row::is_light`]). The cluster limits
+    /// the number of records with a key or a time to live. For that limit, all light records of one key count as one.
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
         let is_subject =
@@ -235,7 +236,8 @@ impl State {
             && (is_subject() || self.topics.get(&record.topic).is_some_and(Topic::deletes_done))
     }
 
-    /// Adds one delayed record to `claims`. Returns whether the total stays within the cluster's limit.
+    /// Adds one delayed record to `claims`, the capacity that the batch needs. Returns whether the cluster's limit on
+    /// delayed records still holds.
     pub(super) fn reserve_delayed_capacity(&self, claims: &mut NeededCapacity<'_>) -> bool {
         claims.delayed += 1;
         self.delayed.count() + claims.delayed
@@ -343,8 +345,8 @@ fn fits_topic_limits<'a>(
         .or_insert((topic.records(), topic.bytes()));
     *records += u64::from(displaced_bytes.is_none());
     *bytes = *bytes + size - displaced_bytes.unwrap_or(0);
-    // A topic can exceed a limit after that limit was lowered. The topic then still accepts records that do not make it
-    // larger.
+    // Accept a record that does not make the topic larger, even if the topic is over its limit. A topic can be over a
+    // limit that was lowered.
     bounds
         .max_records
         .is_none_or(|max| *records <= max.max(topic.records()))

@@ -19,8 +19,8 @@ use crate::{
 /// Maximum number of keys that a wildcard may match, in a rollup or in the subject of an expected-sequence check. The
 /// limit bounds the time to apply one message.
 pub const MAX_WILDCARD_KEYS: usize = 1_024;
-/// A rollup up to this size is accepted even if the stream is full. NATS clients purge a key of a key-value bucket with
-/// a small rollup, and that must work in a full bucket.
+/// A rollup (a message that replaces earlier messages) up to this size is accepted even if the stream is full. NATS
+/// clients purge a key of a key-value bucket with a small rollup, and that must work in a full bucket.
 const SMALL_ROLLUP_BYTES: u64 = 384;
 
 impl State {
@@ -117,8 +117,9 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // The leader's own messages are exempt from the limit on tracked records. They do not add to the total,
-            // because each replaces either the message that defined a schedule or an expired message.
+            // Messages that the leader generates itself are exempt from the limit on records with a key or a time to
+            // live. They do not raise that count: each replaces an expired message, or the message that defined a
+            // schedule.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {
@@ -213,7 +214,8 @@ fn is_too_wide(topic: &Topic, subjects: &Pattern) -> bool {
     keys.nth(MAX_WILDCARD_KEYS).is_some()
 }
 
-/// Returns whether a rollup keeps its topic within `max_bytes`, or at least does not make it much larger.
+/// Returns whether a full topic can accept a rollup, a message that replaces earlier messages. It can if the topic then
+/// stays within `max_bytes`, or at least does not grow much.
 fn rollup_fits(record: &Record, message: &StreamMessage, topic: &Topic) -> bool {
     let (bytes, key) = (record.stored_bytes() as u64, record.extras().key.as_deref());
     let newest = key

@@ -23,8 +23,8 @@ pub struct TopicDirectory {
 }
 
 impl TopicDirectory {
-    /// A directory is built only for an entry with at least this many topics. With fewer, each reader scans the entry
-    /// itself.
+    /// A `TopicDirectory` is built only for a log entry with at least this many topics. With fewer, each reader scans
+    /// the entry itself.
     pub const MIN_TOPICS: usize = 64;
 
     pub fn is_needed_for(entry: &Entry) -> bool {
@@ -79,8 +79,8 @@ impl TopicDirectory {
         Ok(records)
     }
 
-    /// Copies the batch out of the larger buffer that contains it, so that the larger buffer can be freed. Returns the
-    /// directory's size in memory, in bytes.
+    /// Copies the batch out of the larger buffer that contains it, so that the larger buffer can be freed. Returns how
+    /// many bytes of memory `self` then uses.
     pub fn detach_buffer(&mut self) -> usize {
         const NODE_BYTES: usize = 64;
         let places = self.topics.values();

@@ -1,5 +1,8 @@
-//! The card of one job: its id, attempts, steps and end. A card does not say whether an open job is waiting, running or
-//! retrying. That state is stored in the queue's group. A *register* holds the cards of one queue.
+//! Defines the *card*, the details that are stored for one job: its id, attempts and steps, and how it ended. The cards
+//! of one queue are held in a *register*.
+//!
+//! A card does not say whether an unfinished job is waiting, running or retrying. The queue's consumer group stores
+//! that.
 
 use wiber_protocol::{
     codec::Compact,
@@ -18,8 +21,8 @@ use crate::delayed::DueTime;
 /// The id, state and result of an ended job are kept for at least this long.
 const MIN_KEEP_MS: u64 = 60_000;
 
-/// The position of a card within its queue, normally the job's offset. A delayed job has no offset yet, so its card is
-/// stored under a `Delayed` number. When the delay ends, the card moves to an `Offset` slot.
+/// The position under which a job's details are stored in its queue, normally the job's offset. A delayed job has no
+/// offset yet, so it gets a `Delayed` number. When the delay ends, its details move to `Offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Slot {
     Offset(u64),
@@ -28,10 +31,10 @@ pub(crate) enum Slot {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Card {
-    /// The job's id. Empty if the job was stored before its queue began to keep cards.
+    /// The job's id. Empty if the job was stored before its queue began to keep details for each job.
     pub id: String,
-    /// The cluster time of the enqueue. The card's other dates are milliseconds since this time, which keeps their
-    /// encoding short.
+    /// When the job was enqueued, in cluster time. The job's other dates are stored as milliseconds since this time,
+    /// which keeps their encoding short.
     pub enqueued_ms: u64,
     pub name: Label,
     pub user: Label,
@@ -41,8 +44,8 @@ pub(crate) struct Card {
     pub keep_result_ms: u64,
     pub runs: Vec<StoredAttempt>,
     pub end: Option<JobEnd>,
-    /// `(delayed slot number, wait in milliseconds)`, set when the job's delay ends. The slot number is the card's
-    /// former `Slot::Delayed`. The wait lasts from the enqueue until the job received its offset.
+    /// Set when a delayed job becomes due and receives its offset. Holds the number that the job had while it was
+    /// delayed (see `Slot::Delayed`), and the milliseconds since its enqueue.
     pub release: Option<(u64, u64)>,
     pub claim: Option<UniqueClaim>,
     /// The offset of the job's newest dead letter.
@@ -53,7 +56,7 @@ pub(crate) struct Card {
     pub parent: Option<ParentLink>,
 }
 
-/// One attempt to run a job, as stored on the job's card.
+/// The stored details of one attempt to run a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredAttempt {
     pub attempt: u64,
@@ -63,14 +66,14 @@ pub(crate) struct StoredAttempt {
     pub start_ms: u64,
     /// `(outcome, duration in milliseconds)`, or `None` while the attempt runs.
     pub end: Option<(AttemptOutcome, u64)>,
-    /// The offset of the note that holds this attempt's error.
+    /// The offset of the hidden record that holds this attempt's error.
     pub error: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobEnd {
     pub state: JobState,
-    /// The time of the end by the replicated clock. It decides when the job is deleted.
+    /// When the job ended, by the replicated clock. The job's deletion is timed from this.
     pub clock_ms: u64,
     pub date_ms: u64,
     pub result: StoredResult,
@@ -84,12 +87,12 @@ pub(crate) struct JobEnd {
 /// The details of a job's cancellation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Cancellation {
-    /// There are no details, or the job has ended in another way.
+    /// The job was cancelled with no further details, or it was not cancelled at all.
     #[default]
     Plain,
     /// A newer job replaced this job before it started. The value is the newer job's id.
     ReplacedBy(String),
-    /// The worker must kill the handler's process. Cards have this variant from log format 6 on.
+    /// The worker must kill the handler's process. Stored only from log format 6 on.
     Kill,
 }
 
@@ -102,13 +105,13 @@ impl Cancellation {
     }
 }
 
-/// Marks a job that became dead through a crash or timeout. A worker must claim the job and report the death to its
-/// application. The mark stays until that report is done.
+/// Marks a job that died of a crash or timeout, until the application has been told. For that, a worker takes the dead
+/// job and reports the death to its application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CrashMark {
     /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
-    /// The time of the replicated clock from which the next worker can claim the job and report its death.
+    /// The earliest time, by the replicated clock, at which another worker can take the job to report its death.
     pub due_ms: u64,
 }
 
@@ -117,15 +120,15 @@ pub(crate) struct CrashMark {
 pub enum StoredResult {
     #[default]
     None,
-    /// The result is the note at this offset of the hidden topic.
+    /// The result is the record at this offset of the hidden topic for jobs' results and errors.
     Note(u64),
-    /// The result is the record at this offset of `results.<queue>`, where older libraries expect it. That record can
-    /// expire while the card still exists.
+    /// The result is the record at this offset of the topic `results.<queue>`, where older libraries expect it. That
+    /// record can expire before the job's details do.
     Released(u64),
     /// The result was dropped, because storing it in `results.<queue>` would have exceeded a limit.
     NoRoom,
-    /// Like `Note`, for a job whose result is an empty body. `Note` cannot express this: there, an empty body means
-    /// that the result is missing, and the note only gives the reason. Cards have this variant from log format 6 on.
+    /// The job's result is an empty body, stored at this offset of the hidden topic. It needs its own variant, because
+    /// with `Note` an empty body means that the result is missing. Used from log format 6 on.
     EmptyNote(u64),
 }
 
@@ -137,10 +140,10 @@ pub(crate) struct UniqueClaim {
     /// When the job was enqueued, by the replicated clock. A job that replaces another job inherits the replaced job's
     /// value.
     pub series_ms: u64,
-    /// From this time on, the job counts as started, so a new job no longer replaces it.
+    /// From this time on, a new job with the same unique name no longer replaces this job, as if this job had started.
     pub deadline_ms: Option<u64>,
-    /// Set while the job is held back until an earlier job with the same unique name ends. The value preserves the
-    /// job's own due time.
+    /// Set while the job waits for an earlier job with the same unique name to end. The value is the time at which the
+    /// job would otherwise be due.
     pub held: Option<DueTime>,
 }
 
@@ -156,7 +159,8 @@ wire! { Compact:
     enum DueTime { 0 => ClockMs(ms), 1 => ClusterUs(us) }
 }
 
-/// Hashes a unique name or a key within the register `number`. The hash has 128 bits, so nobody can make two names collide.
+/// Hashes a job's unique name or key, together with `number`, which identifies its queue's store of job details. The
+/// hash has 128 bits, so nobody can make two names collide.
 pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
     let hash = blake3::hash(text.as_bytes());
     let words = hash.as_bytes().as_chunks().0;
@@ -167,8 +171,8 @@ pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
 }
 
 impl Slot {
-    /// Returns the *serial* (identifying number) of a job whose card was created in this slot. The serial is even for
-    /// `Slot::Offset` and odd for `Slot::Delayed`, so the two kinds never collide.
+    /// Returns the *serial* (identifying number) of a job that was first stored at this position. The serial is even
+    /// for `Slot::Offset` and odd for `Slot::Delayed`, so the two kinds never collide.
     pub(crate) fn serial(self) -> u64 {
         serial_at(self.number()) + u64::from(self.offset().is_none())
     }
@@ -200,7 +204,7 @@ impl Slot {
 }
 
 impl Card {
-    /// The maximum number of attempts that a card records: the first one and the last ten.
+    /// The maximum number of attempts that are stored for a job: the first one and the last ten.
     pub(crate) const MAX_KEPT_ATTEMPTS: usize = 11;
 
     /// Returns a card for a job that was stored before its queue began to keep cards. The job's id and headers are
@@ -223,8 +227,8 @@ impl Card {
         self.end.as_ref().map(|end| end.state)
     }
 
-    /// Returns when the job ended, by the replicated clock, if its card can be removed. Returns `None` if the job is
-    /// open, and in three cases where an ended job still needs its card:
+    /// Returns when the job ended, by the replicated clock, or `None` if its details must still be kept. They must be
+    /// kept while the job is unfinished, and in three cases after its end:
     ///
     /// - The job is dead, and an operator might want to inspect it.
     /// - The job is a child, and its parent still needs it.
@@ -235,7 +239,7 @@ impl Card {
         (end.state != JobState::Dead && !is_needed).then_some(end.clock_ms)
     }
 
-    /// Returns when the card is removed, provided that the job's data is deleted by then.
+    /// Returns when these details of the job are removed. They stay longer if the job's data is not deleted by then.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         Some(
             self.finished_ms()?
@@ -268,8 +272,8 @@ impl Card {
         date_ms.saturating_sub(self.enqueued_ms)
     }
 
-    /// Records the outcome of the last attempt. Returns `(outcome, duration in milliseconds)`, or `None` if the attempt
-    /// had already ended. A worker can still answer after a timeout, and its answer then overwrites the recorded
+    /// Records how the last attempt ended. Returns `(outcome, duration in milliseconds)`, or `None` if an outcome was
+    /// already recorded. In that case, only a worker's late answer, for example after a timeout, overwrites the earlier
     /// outcome.
     pub(crate) fn end_attempt(
         &mut self,
@@ -301,7 +305,7 @@ impl Card {
             .chain(self.progress.map(|progress| progress.text))
     }
 
-    /// Returns the offsets of the card's notes.
+    /// Returns the offsets of the hidden records that hold the job's errors, result and step values.
     pub(super) fn notes(&self) -> impl Iterator<Item = u64> {
         let result = self.end.as_ref().and_then(JobEnd::result_note_offset);
         let of_steps = self.steps.iter().filter_map(|step| Some(step.note?.0));

@@ -1,8 +1,7 @@
-//! Measures how much of the log is *live*, that is, holds records that are not deleted.
+//! Estimates how much of the log is *live*, that is, holds records that are not deleted.
 //!
-//! The state knows the sizes of message bodies, but not their encoded sizes. So each record has a *weight*: its body
-//! size plus a constant. A segment's live share is the weight of its live records divided by the weight of all its
-//! records.
+//! The encoded sizes of the records are not known here. So each record is given a *weight* instead: its body size plus
+//! a constant. A segment's live share is the weight of its live records divided by the weight of all its records.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -19,7 +18,7 @@ fn step_size() -> usize {
     if crate::mutant::has_tiny_steps() { 3 } else { 1_024 }
 }
 
-/// The live and dead bytes in a part of the log.
+/// How many bytes in a part of the log are still needed (live), and how many are not (dead).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogUsage {
     pub live_bytes: u64,
@@ -43,9 +42,10 @@ enum SurveyPosition {
     Done,
 }
 
-/// Adds up the weight of the live records in each sealed segment. The survey runs in steps, and the state can change
-/// between steps. But a change only deletes records or moves them to the end of the log. So if the survey finds no live
-/// record in a segment, that result stays true.
+/// Estimates the size of the undeleted records in each sealed segment.
+///
+/// The survey runs in steps, and the state can change between them. But a change only deletes records or moves them to
+/// the end of the log. So a segment that the survey finds empty stays empty.
 pub struct UsageSurvey {
     /// The segments, oldest first, each with the live weight found so far.
     segments: Vec<(SegmentMeta, u64)>,

@@ -1,4 +1,5 @@
-//! Tests the cards of jobs. After each entry, the state is checked and replaced by its restored snapshot.
+//! Tests the details that are stored for each job (its `Card`). After each log entry, the tests check the state, write
+//! it to a snapshot, and continue with the state restored from that snapshot.
 
 mod figures;
 mod keeping;
@@ -159,7 +160,8 @@ impl QueueFixture {
         panic!("the leader's work does not end");
     }
 
-    /// Returns the delayed jobs and the dead letters that are due.
+    /// Returns the records that a leader would append now: copies of the delayed jobs that are due, and the dead
+    /// letters that are due.
     fn due_leader_records(&self) -> Vec<Record> {
         let due = self
             .state

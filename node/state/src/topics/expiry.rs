@@ -1,4 +1,5 @@
-//! Finds and deletes what is due next: expired records, done records, old results and deleted topics.
+//! Finds and deletes what is due for deletion next: expired records, records of completed jobs, old job results and the
+//! remains of deleted topics.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use super::{DELETED_TOPIC_TTL_MS, Topics, summary::SummaryRow};
 use crate::{RowTable, Topic};
 
 impl Topics {
-    /// Returns `(due time, topic)` for the done record that is due for deletion next.
+    /// Among the records of completed jobs, finds the one that is deleted next. Returns `(time of deletion, topic)`.
     pub fn next_done(&self) -> Option<(u64, &Arc<str>)> {
         self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
     }
@@ -29,7 +30,7 @@ impl Topics {
         }
     }
 
-    /// Makes all done records due for deletion now, regardless of `keep_done_ms`.
+    /// Makes the records of all completed jobs due for deletion now, regardless of `keep_done_ms`.
     pub(crate) fn waive_keep_done(&mut self) {
         for (_, name) in self.summary.done.clone() {
             self.edit(&name, 0, Topic::waive_keep_done);

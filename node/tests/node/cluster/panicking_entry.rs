@@ -50,7 +50,8 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
         (&options[1..], 2, "ignored --give-up-entry"),
         (&[options[0], options[1], "0"], 2, "keeps no earlier state"),
         (&[options[0], options[1], "9999"], 2, "Use a node that has entry"),
-        // Make a first attempt without `--give-up-entry`. The node must still act on the correct command afterwards.
+        // First run the recovery without `--give-up-entry`, as an operator might by mistake. The correct command must
+        // still work afterwards.
         (&[options[0], "--prepare"], 0, "is now the only member"),
         (&options[..], 2, "run this command once with --prepare"),
         (

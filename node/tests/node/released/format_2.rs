@@ -18,8 +18,8 @@ use crate::support::{
 
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
-/// The archive contains the same data twice, with these name suffixes. Cleaning has copied the records of the first set
-/// and cut their original log entries. The second set is still in the log's tail.
+/// The archive contains the same data twice, with these name suffixes. For the first set, log cleaning has copied the
+/// records and deleted their original log entries. The second set is still in its original entries.
 pub(super) const NAME_SUFFIXES: [&str; 2] = ["", "2"];
 
 #[test]
@@ -53,7 +53,8 @@ fn a_new_backup_of_the_folders_of_df23b53e_is_restored() {
     check_released_data(&restored_from(Cluster::open_released(ARCHIVE), 3));
 }
 
-/// Compares each node's answers with those of the release, then continues to work with the data.
+/// Checks that each node gives the same answers as the release that wrote the data. Then checks that the data can still
+/// be worked with.
 pub(crate) fn check_released_data(cluster: &Cluster) {
     check_against(cluster, &expected_json(ARCHIVE), 17);
 }

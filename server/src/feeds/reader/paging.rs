@@ -95,8 +95,8 @@ pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64
     PageResult::Failed(reason)
 }
 
-/// Reads one page with the given `consistency`. Returns `None` if the answering node lags, or if its topic of this name
-/// is not the feed's topic.
+/// Reads one page with the given `consistency`. Returns `None` if the answering node lags. Also returns `None` if the
+/// topic was recreated, so that the node and the feed have different topics of the same name.
 async fn read_once(
     wanted: &ReaderSpec,
     feed: &Feed,
@@ -125,8 +125,8 @@ async fn read_once(
         }
         other => other?,
     };
-    // A node that reports no origin for the topic uses an older log format. Offsets never restart in that format, so
-    // assume that it is the same topic.
+    // If the node does not report when the topic was created, it uses an older log format. Offsets never restart in
+    // that format, so assume that it is the same topic.
     let is_same_topic =
         source.is_none_or(|(cluster, origin)| feed.incarnation().matches_node(&cluster, origin));
     let next = found.next_offset.min(offsets.end);

@@ -46,9 +46,11 @@ const TICKET_PARAMETERS: [&str; 12] = [
 
 #[derive(Default, JsonSchema)]
 struct Filter {
-    /// The ticket is valid only together with this `key`. Needs a single topic.
+    /// Restricts the ticket to requests that pass the same value for `key`. Needs a ticket for a single topic, not for
+    /// a pattern.
     key: Option<String>,
-    /// The ticket is valid only together with this `keys`. Needs a single topic.
+    /// Restricts the ticket to requests that pass the same value for `keys`. Needs a ticket for a single topic, not for
+    /// a pattern.
     keys: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps answers that are costly for the nodes, each for a limited time.
+//! Caches answers that are expensive for the nodes to compute. Each answer expires after its own lifetime.
 
 use std::{collections::VecDeque, time::Duration};
 

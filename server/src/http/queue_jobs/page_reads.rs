@@ -71,11 +71,11 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct JobPart {
-    /// The job's id. The role `look` may not give it.
+    /// The job's id. Users with the role `look` are not allowed to pass this parameter.
     id: Option<String>,
-    /// The job's serial. Without it, the id names its newest job.
+    /// The job's serial number, which tells apart jobs with the same id. The default is the newest job with that id.
     serial: Option<u64>,
-    /// The index of the step in the job's details, from 0. Used when reading a value or children.
+    /// The index of the step in the job's details, from 0. Selects the step whose value or child jobs are read.
     step: Option<u64>,
     /// Whether to read the job's result instead of its data. Used when reading a value without a `step`.
     #[schemars(with = "Option<bool>")]
@@ -83,7 +83,7 @@ struct JobPart {
     /// Only the children that are `open`, `done`, `dead`, `cancelled` or `lost`.
     #[schemars(with = "Option<String>")]
     state: Option<&'static [JobStatus]>,
-    /// The position of the first child.
+    /// The position at which the list of child jobs starts.
     from: Option<u64>,
     /// Whether each child comes with its key and the start of its data.
     #[schemars(with = "Option<bool>")]
@@ -199,7 +199,8 @@ impl JobLookup {
                 (job.key, job.text) = (found.key, found.text.map(preview));
             }
         }
-        // If the join has recorded a final state for the child, show that state, even if the child was retried later.
+        // If the parent job has recorded a final state for the child, show that state, even if the child was retried
+        // later.
         if child.state.has_ended() || job.serial.is_none() {
             job.state = child.state;
         }
@@ -320,9 +321,8 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
-        // Each state is read as a separate page, and the pages end at different positions. `next` is the earliest of
-        // these ends. Drop the children from `next` on, because children in another state could be missing between
-        // them.
+        // The child jobs of each state were read as a separate page, and `next` is where the earliest of these pages
+        // ends. Drop the children from position `next` on, because the list can have gaps there.
         found.retain(|child| next.is_none_or(|next| child.position < next));
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);

@@ -13,7 +13,8 @@ pub(super) enum VoteAnswer {
     LaterTerm,
     /// The voter refused, although the candidate's log and term would have allowed the vote.
     NotYet,
-    /// Both nodes are of an older version, which does not record answers.
+    /// The answer is not known, because both the candidate and the voter run an older version that does not record
+    /// answers.
     Unknown,
 }
 
@@ -40,7 +41,8 @@ impl VoteAnswer {
         }
     }
 
-    /// Returns the step's sentence and its explanation. All voters in `rpcs` gave the answer `self`.
+    /// Describes a step of the election in which all voters in `rpcs` gave the answer `self`. Returns a sentence and
+    /// its explanation.
     pub(super) fn describe(
         self,
         facts: &ElectionFacts<'_>,

@@ -1,5 +1,5 @@
-//! Describes the log entries that an operator gives up. The counts include duplicate and refused requests, because
-//! those can be recognized only by applying the entries.
+//! Describes the log entries that an operator discards to recover a cluster. The counts include duplicate and refused
+//! requests, because those can be recognized only by applying the entries.
 
 use std::{collections::BTreeMap, sync::Arc};
 

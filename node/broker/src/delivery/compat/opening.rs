@@ -15,8 +15,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// How often a joining member tries to change a group's settings, if other members change them at the same time. After
-/// the last attempt, the member accepts the current settings.
+/// Maximum number of attempts that a joining member makes to change a group's settings while other members change them
+/// too. After the last attempt, the member accepts the current settings.
 const MAX_SETTINGS_ATTEMPTS: usize = 3;
 
 /// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.

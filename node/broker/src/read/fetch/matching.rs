@@ -17,14 +17,14 @@ const SCAN_BYTES: usize = 128 << 10;
 /// that do not fit into the reader's page are read again for the next page.
 const SCAN_RECORDS: usize = 512;
 
-/// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
-/// times up to `lamport`.
+/// A reader's position in the log. The reader continues at `next_index`, and skips records with Lamport times up to
+/// `lamport`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
-    /// The latest retention step that this position was checked against. Up to and including that step, retention
-    /// deleted nothing that the reader needs.
+    /// The latest run of retention that is known to have deleted nothing that the reader needs. The same holds for all
+    /// earlier runs.
     pub(super) checked: Option<RetentionStep>,
 }
 
@@ -36,23 +36,23 @@ pub(crate) struct Matches {
     pub entries: Vec<MatchedEntry>,
     /// Stored records in order, from a chunk or from a scan of the log.
     pub records: Vec<Committed>,
-    /// The address at which the next search starts.
+    /// The position in the log at which the next search starts.
     pub next: u64,
     /// Whether `next` is the end of the log.
     pub is_end: bool,
 }
 
 impl LogPlace {
-    /// Returns whether this position has been checked against the latest retention step in `state`. If not, retention
-    /// may have deleted records that the reader needs, and the reader must call [`Replica::find_matches`] first.
+    /// Returns false if retention has run since this position was last checked, or if `state` is not readable. Records
+    /// that the reader needs could then be gone, so the reader must call [`Replica::find_matches`] first.
     pub(crate) fn is_checked(&self, state: &State) -> bool {
         self.checked == state.upkeep.ages.expired && state.is_readable()
     }
 }
 
 impl Replica {
-    /// Finds the next matching records after `place`, in up to `limit` log entries. Moves `place` past the addresses
-    /// that have no matching records.
+    /// Finds the next records after `place` whose topics match `pattern`. Searches up to `limit` log entries, and
+    /// advances `place` over the parts of the log that have no match.
     ///
     /// # Errors
     /// Returns [`FetchError::OutOfRange`] if retention may have deleted records that the reader needs. The error's
@@ -89,8 +89,9 @@ impl Replica {
         }
     }
 
-    /// Does one step of the search, in one index segment, one chunk or a few log entries. The caller must still filter
-    /// the returned `records` by topic. Returns `None` if the log was cut in the meantime.
+    /// Does one step of the search. A step covers one index segment, one chunk (a block of records that log cleaning
+    /// has copied) or a few log entries. The caller must still filter the returned `records` by topic. Returns `None`
+    /// if old log entries were deleted during the step.
     async fn search(
         &self,
         pattern: &Pattern,
@@ -174,7 +175,7 @@ impl Replica {
     }
 
     /// Reads log entries from files and returns the matching records of each entry. Stops when the entries reach
-    /// `max_bytes`, but reads at least one. Returns an empty list if a cut has deleted the entries in the meantime.
+    /// `max_bytes`, but reads at least one. Returns an empty list if the entries were deleted in the meantime.
     pub(crate) async fn read_matches_from_disk(
         &self,
         entries: Vec<MatchedEntry>,

@@ -88,9 +88,9 @@ impl Replica {
             let within = move || {
                 let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
-                // Return `None` if `entry` is the segment's last entry, so that the code below searches all segments.
-                // `entry_after` also returns the last entry when the segment has no record newer than `lamport`, and
-                // that entry might have no records.
+                // If `entry` is the segment's last entry, it could be wrong: `entry_after` also returns that entry when
+                // the segment has no record newer than `lamport`. Return `None` then, so that the code below searches
+                // all segments.
                 Ok::<_, io::Error>(tables.entry_note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {

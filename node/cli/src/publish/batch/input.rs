@@ -14,7 +14,7 @@ use crate::{
     when,
 };
 
-/// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
+/// Longer input is refused. The limit fits the largest batch, even if it is written with JSON's `\uXXXX` escapes.
 const MAX_INPUT_BYTES: u64 = 128 << 20;
 /// The fields that the cluster assigns to a record. They are ignored in the input, so that the output of `wiber history
 /// --json` is a valid batch.

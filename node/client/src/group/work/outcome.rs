@@ -92,8 +92,8 @@ impl JobFailure {
         self
     }
 
-    /// Sets the name of the join (a step that waits for child jobs) whose children caused the error. From log format 6
-    /// on, retrying the job then also reruns that join's children that have no result.
+    /// Blames the error on child jobs. `name` is the name of the step that waited for them. From log format 6 on,
+    /// retrying the job then also reruns those children that have no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
@@ -214,7 +214,7 @@ impl Group {
                 .send_verdict(&line.into(), FormatRequirement::Preferred, receipt, own)
                 .await
             {
-                // Retry without `join`, because an older node may know the command but not this option.
+                // Retry without the option `join`, because an older node may know the command but not this option.
                 Err(refusal) if refusal.needs_upgrade() && join.is_some() => join = None,
                 Err(refusal) if refusal.needs_upgrade() => break,
                 answered => return answered,

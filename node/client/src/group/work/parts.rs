@@ -71,8 +71,8 @@ impl<'a> BatchParts<'a> {
                 Err(error) if !self.client.creates_queues => {
                     return Err(PublishError::Unavailable(error.to_string()));
                 }
-                // Declare the queue even if the lookup failed. A declaration is retried through a failover, and reports any
-                // permanent error.
+                // Declare the queue even if the lookup failed. If a failover caused the failure, the declaration
+                // retries until it is over. If the error is permanent, the declaration reports it.
                 Ok(None) | Err(_) => {
                     self.handle_for_missing_queue(name)?
                         .declare_again(self.until)

@@ -93,9 +93,12 @@ impl Step {
         )
     }
 
-    /// Creates a step that adds child jobs to a join. One step, called a piece, carries up to 1,000 children, each made
-    /// by [`crate::NewJob::to`]. After the last piece, the job sleeps until all children have ended. Until a run of the
-    /// job gets past the join, every run must send the same children again, starting at position 0.
+    /// Creates a step that adds child jobs for this job to wait for (a *join*). Make each child with
+    /// [`crate::NewJob::to`].
+    ///
+    /// One step carries up to 1,000 children, so send a longer list in several pieces. After the last piece, the job
+    /// sleeps until all children have ended. If the job runs again before it has got past the join, it must send the
+    /// same children again, starting at position 0.
     pub fn join(name: impl Into<String>, piece: Piece, children: impl IntoIterator<Item = Publish>) -> Self {
         Self::new(name, StepAction::Join(piece)).messages(children)
     }
@@ -133,9 +136,11 @@ impl Step {
         self
     }
 
-    /// If the job holds a unique name or a key, makes a wait or a join return [`Stepped::Leaving`] instead of putting the
-    /// job to sleep. The handler should then clean up, and send the request again without this option. Use the option only
-    /// in log format 6, because older nodes refuse it.
+    /// Lets the handler clean up before its job sleeps while holding a unique name or a key. A step that would put such
+    /// a job to sleep returns [`Stepped::Leaving`] instead. The handler should then clean up, and send the step again
+    /// without this option.
+    ///
+    /// Needs log format 6. Older nodes refuse the option.
     pub fn stay(mut self) -> Self {
         self.stays = true;
         self
@@ -192,18 +197,19 @@ impl Step {
 }
 
 impl Group {
-    /// Stores a step of the job that has this receipt, and extends the job's deadline. If the step adds jobs to a
-    /// missing queue, that queue is declared. Needs log format 5, and a client that [supports
+    /// Stores a step of a running job, and extends the job's deadline. `receipt` identifies the job. If the step adds
+    /// jobs to a missing queue, that queue is declared. Needs log format 5, and a client that [supports
     /// steps](crate::Client::as_worker).
     ///
-    /// After [`Stepped::Sleeping`], send no other answer. End any [`crate::Lease`] before a wait or a join, or else the
-    /// lease could swallow the job's next delivery. [`Stepped::Known`] can also mean that this call stored the step in
-    /// an earlier attempt whose reply was lost.
+    /// Before a step that waits, for child jobs or for anything else, end any [`crate::Lease`] on the job. Otherwise
+    /// the lease could swallow the job's next delivery. After [`Stepped::Sleeping`], send no further answer for this
+    /// delivery. [`Stepped::Known`] can also mean that this call stored the step in an earlier attempt whose reply was
+    /// lost.
     ///
     /// After [`WorkError::Unknown`], repeat the call. [`WorkError::ReceiptExpired`], [`WorkError::Cancelled`] and
-    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays valid, so keep the value
-    /// and send the step again. Depending on the error, first wait until the cluster has space, or remove the message
-    /// that the error names.
+    /// [`WorkRefusal::OtherChildren`] end this run of the job. After any other error, the receipt stays valid, so keep
+    /// the step's value and send the step again. Depending on the error, first wait until the cluster has space, or
+    /// remove the message that the error names.
     pub async fn step(&self, receipt: &str, step: &Step) -> Result<Stepped, WorkError> {
         let command = step.encode(self.queue_with_steps()?, receipt)?;
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);

@@ -93,8 +93,8 @@ impl<'a> Oracle<'a> {
             name,
             dice: Dice::new(cluster.world.seed(), "restore oracle", 0),
             expected: BTreeMap::new(),
-            // Save the state that a node must return to after an abandoned restore. If the restore reuses the original
-            // queue's name, the saved state is empty, because the first restore replaces the original queue.
+            // Save the state that a node must return to after an abandoned restore. If the queue is restored under its
+            // original name, expect an empty state instead, because the first restore replaces the original queue.
             without_restore: RestoreLeftovers::from_host(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
@@ -209,8 +209,9 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| RestoreLeftovers::from_host(host, self.name))
         };
-        // Accept fewer ended jobs than expected. In that case, also accept fewer notes (the jobs' hidden records). On a
-        // full disk, the cluster deletes the ended jobs of other queues early, together with their results.
+        // On a full disk, the cluster deletes the ended jobs of other queues early, together with their results. So
+        // accept fewer ended jobs than expected, and in that case also fewer `notes`, the records that hold the
+        // results.
         let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)

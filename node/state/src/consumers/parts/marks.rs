@@ -1,5 +1,7 @@
-//! Tracks which dead letters of a consumer are *settled*: redriven or dropped. Settling does not delete a letter, so
-//! its offset is stored as a *mark*. A letter is *inherited* if it is older than the consumer.
+//! Tracks which dead letters of a consumer are *settled*, that is, redriven or dropped. A settled letter stays in its
+//! topic, so its offset is remembered here. Such an offset is called a *mark*.
+//!
+//! A letter from before the consumer was created is called *inherited*.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +18,17 @@ const MAX_MARKED_RANGES: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeadLetterMarks {
-    /// Identifies the dead-letter topic that the marked offsets point into. The value is that topic's
+    /// Identifies the dead-letter topic that the stored offsets refer to. The value is that topic's
     /// [`Topic::created_index`].
     scope: u64,
-    /// The marked ranges, as a map from the first offset to the last offset.
+    /// The offset ranges of the dead letters that were redriven or dropped, as a map from first offset to last offset.
     ranges: BTreeMap<u64, u64>,
     /// The number of dead letters that are marked as redriven or dropped. Deleted letters still count. Letters that are
     /// older than the consumer do not.
     count: u64,
-    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name might
-    /// already have redriven or dropped these letters, so a request must name them explicitly to affect them. Always 0
-    /// before log format 4.
+    /// The dead letters up to this offset were stored before the consumer was created. A redrive or drop affects them
+    /// only if it names them explicitly, because an earlier consumer of the same name might have handled them already.
+    /// Always 0 before log format 4.
     inherited: u64,
 }
 
@@ -76,8 +78,9 @@ impl DeadLetterMarks {
         self.end_of_range(offset).is_some()
     }
 
-    /// Removes the marks of letters that the topic `dead` has deleted from its start. If the topic itself was deleted
-    /// and created again, its offsets have restarted, so this removes all marks and returns true.
+    /// Forgets which letters were redriven or dropped, for those that the topic `dead` has deleted from its start. If
+    /// the topic itself was deleted and created again, its offsets have restarted, so this forgets all letters and
+    /// returns true.
     pub(crate) fn sync_with_topic(&mut self, dead: &Topic) -> bool {
         let is_other = !self.belong_to(dead);
         if is_other {
@@ -94,8 +97,8 @@ impl DeadLetterMarks {
         is_other
     }
 
-    /// Counts the stored dead letters that are not redriven or dropped, without the letters that are older than the
-    /// consumer.
+    /// Counts the stored dead letters that were neither redriven nor dropped. Letters from before the consumer was
+    /// created do not count.
     pub(crate) fn count_unsettled(&self, dead: &Topic) -> u64 {
         if self.scope != dead.created_index {
             return dead.records();
@@ -127,7 +130,8 @@ impl DeadLetterMarks {
             && inherited.any(|offset| !dead.is_ended(offset) && self.end_of_range(offset).is_none())
     }
 
-    /// Returns the last offset of the marked range that contains `offset`, or `None` if `offset` is not marked.
+    /// If the dead letter at `offset` was redriven or dropped, returns the last offset of the run of such letters that
+    /// contains it.
     fn end_of_range(&self, offset: u64) -> Option<u64> {
         let (_, last) = self.ranges.range(..=offset).next_back()?;
         Some(*last).filter(|last| *last >= offset)

@@ -76,7 +76,8 @@ impl Consumer {
         self.list_jobs_with_cards(std::iter::empty(), (key, topics, now_ms), wanted, list)
     }
 
-    /// Like [`Self::list_jobs`]. `recorded` supplies further ended jobs from the cards of a queue.
+    /// Like [`Self::list_jobs`], but also lists the ended jobs in `recorded`, which come from the details that a queue
+    /// stores for each job.
     pub(crate) fn list_jobs_with_cards(
         &self,
         recorded: impl Iterator<Item = (u64, Option<ListedJob>)>,
@@ -185,8 +186,8 @@ impl Consumer {
             || fits(self.backlog.cancelled(self.source(key, topics)).count())
     }
 
-    /// Returns whether the backlog's list of cancelled jobs is more than half full. If so, the caller should delete the
-    /// record of each job that it cancels right away, to keep the list from filling up.
+    /// Returns whether the backlog's list of cancelled jobs is more than half full. If so, the caller should keep the
+    /// list from filling up: whenever it cancels a job, it should also delete the job's record at once.
     pub(crate) fn has_many_cancelled(&self) -> bool {
         self.backlog.all_cancelled_offsets().len() > MAX_CANCELLED_AHEAD / 2
     }
@@ -294,8 +295,8 @@ impl Consumer {
         )
     }
 
-    /// Returns the sorted offsets of the open jobs with the record key `of_key`, or `None` if there are too many to
-    /// cancel.
+    /// Returns the sorted offsets of the unfinished jobs whose record key is `of_key`, so that they can be cancelled.
+    /// Returns `None` if there are more than can be cancelled at once.
     pub fn open_offsets_of_key(&self, key: &Key, topics: &Topics, of_key: &str) -> Option<Vec<u64>> {
         let source = self.source(key, topics);
         let versions = |range: Range<u64>| {

@@ -63,8 +63,8 @@ async fn the_lag_of_a_consumer_counts_only_its_subjects() {
     let again = fetch(&consumer).await;
     assert_eq!(sequences_and_attempts(&again), [(4, 2)]);
     again[0].ack_with(AckKind::Nak(None)).await.unwrap();
-    // The `Nak` above is not confirmed. So send an acknowledgement that is: once its confirmation arrives, the `Nak`
-    // has been applied too.
+    // The server does not confirm the `Nak` above. So follow it with an acknowledgement that the server does confirm.
+    // Once that confirmation arrives, the `Nak` has been applied too.
     messages[2].double_ack().await.unwrap();
     assert!(fetch(&consumer).await.is_empty());
     await_figures(&cluster, [7, 0, 0, 1, 1]);

@@ -9,7 +9,7 @@ fn members_share_the_records_and_acknowledged_records_are_not_delivered_again() 
     publish(&mut publisher, 1..=3);
     let (mut a, mut b) = (join_group(&cluster, 0, "--start"), join_group(&cluster, 0, ""));
     publish(&mut publisher, 4..=20);
-    // A record can also be acknowledged on another connection.
+    // Records can be acknowledged on a different connection than the one that received them.
     let mut offsets = Vec::new();
     for _ in 0..3 {
         let (offset, attempt) = next_delivery(&mut a);

@@ -18,7 +18,7 @@ pub(super) struct KeyReader {
 
 #[derive(Clone, Copy)]
 enum Range {
-    /// The default range when reading a value or a table.
+    /// The read names no range, and so gets the default range for a value or a table.
     Whole,
     Last(usize),
     From {

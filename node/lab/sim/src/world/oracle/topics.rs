@@ -15,7 +15,7 @@ pub(super) use self::requests::Requests;
 use super::stored::Stored;
 use crate::{count::Count, world::World};
 
-/// A topic after one log entry.
+/// The state of a topic as it was after a particular log entry.
 #[derive(Clone, Default)]
 pub(super) struct Topic {
     exists: bool,

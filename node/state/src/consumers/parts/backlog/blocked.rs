@@ -1,8 +1,8 @@
 //! Estimates how many jobs of the backlog are blocked by a given set of locked keys. The estimate does not affect any
 //! decision of `apply`.
 //!
-//! There can be millions of locks, so the estimate looks only at the keys of a sample: the oldest, the next and the
-//! newest waiting records. The result is exact if the backlog is short or has few keys.
+//! There can be millions of locks, so the estimate checks only samples of the waiting records: the oldest, the next and
+//! the newest ones. The result is exact if the backlog is short or has few keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,9 +58,9 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLE_SIZE / 4 {
-            // Extrapolating from the samples can underestimate, because the newest records are blocked less often than
-            // the rest. So also compute a second lower bound: treat every record before the oldest unblocked sample as
-            // blocked.
+            // Scaling up the samples' blocked share can give too low a count, because the newest records are blocked
+            // less often than the rest. So make a second estimate, and take the larger: count every record before the
+            // oldest unblocked sample as blocked.
             let newer = others
                 .first()
                 .map_or(0, |oldest| source.topic.count(*oldest..end));

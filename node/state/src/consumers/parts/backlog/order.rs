@@ -1,10 +1,13 @@
 //! Implements `order: key` with one lock for each key, so that only one job of a key runs at a time. The consumer's
-//! cursor in the topic, the *search*, skips (*passes*) the records of locked keys. Those records are delivered later.
+//! cursor skips the records of locked keys, which are delivered later. The code calls the cursor the *search*, and
+//! skipped records *passed*.
 //!
-//! A lock stores only the start offset of its key's undelivered records. When the key is unlocked, its next record is
-//! looked up in the topic's table. So the state grows with the number of waiting keys, not with the number of waiting
-//! records. Unlocked keys are served before the cursor moves on, so the limit of pending records also bounds the number
-//! of locks.
+//! The state grows with the number of waiting keys, not with the number of waiting records. That is because a lock
+//! stores only where its key's undelivered records begin. When the key is unlocked, its next record is looked up in the
+//! topic's table.
+//!
+//! Unlocked keys are served before the cursor moves on, so the limit of pending records also bounds the number of
+//! locks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,8 +30,8 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// The skipped records are counted exactly if at most this many keys have any. With more keys, the cached count in each
-/// lock is used instead, which can include deleted records.
+/// Limits the work of counting the records that were skipped because their key was locked. Up to this many keys with
+/// such records, the count is exact. Beyond it, each lock's cached count is used, which can include deleted records.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
@@ -57,8 +60,9 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// `starts` has one offset per priority. Advances each offset to the first skipped record of `key` that has that
-    /// priority and is not cancelled. Returns the lowest offset found.
+    /// Finds the first record of `key` that was skipped because the key was locked, ignoring cancelled records. Returns
+    /// its offset. `starts` says where to begin for each priority, and is advanced to the first such record of that
+    /// priority.
     fn advance_starts(
         &self,
         key: &str,
@@ -81,14 +85,15 @@ impl Backlog {
         firsts.min()
     }
 
-    /// Returns the offset of the first record of `key` that the search has skipped and that is not cancelled. `from` is
-    /// the key's `Lock::from`.
+    /// Returns the offset of the first record of `key` that was skipped because the key was locked. Cancelled records
+    /// do not count. `from` is the key's `Lock::from`.
     pub(super) fn first_skipped_offset(&self, key: &str, from: u64, source: RecordSource<'_>) -> Option<u64> {
         self.advance_starts(key, &mut self.start_offsets(key, from), source)
     }
 
-    /// Builds an unowned lock that points to the next skipped record of `key` at or after `starts`. Returns `None` if
-    /// `key` has no skipped record left.
+    /// Builds a lock for `key` that no job holds. The lock points to the key's next undelivered record, among those
+    /// that were skipped while the key was locked. The search begins at `starts`. Returns `None` if no such record is
+    /// left.
     fn free_lock_at_skipped(
         &self,
         key: &str,
@@ -103,8 +108,9 @@ impl Backlog {
         })
     }
 
-    /// Records that the cursor has skipped the record of `key` at `offset`. If the key has no lock yet, creates a lock
-    /// and marks it as taken, because the current plan is about to deliver an earlier record of the key.
+    /// Remembers that the consumer's cursor has skipped the record of `key` at `offset`. If the key has no lock yet,
+    /// the record was skipped because an earlier record of the key is about to be delivered. The lock is then created
+    /// as already taken.
     pub(super) fn record_skipped_record(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
         // Keep the lowest skipped offset. `offset` can be lower than the stored one: each priority has its own cursor,
         // so records are not always skipped in offset order.
@@ -151,8 +157,8 @@ impl Backlog {
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
-    /// Locks the key of a record that has just had its first delivery, and returns that key. If `order: key` has been
-    /// turned off, only a key that still has an entry in `locks` is locked.
+    /// Call this after a record's first delivery. Locks the record's key, and returns that key. If `order: key` has
+    /// been turned off, locks only a key that `locks` still lists from before.
     pub(crate) fn lock_delivered(&mut self, offset: u64, source: RecordSource<'_>) -> Option<Arc<str>> {
         let by_key = self.definition.by_key();
         if !by_key && self.locks.is_empty() {
@@ -216,8 +222,8 @@ impl Backlog {
         self.out_of_turn.contains(&offset)
     }
 
-    /// Records that a job that was running without its key's lock has stopped. If no other job of that key is still
-    /// running that way, passes the lock to the next job and returns that job's offset.
+    /// Call this when a job stops that was running *out of turn*, that is, without holding its key's lock. If it was
+    /// the last such job of `key`, gives the lock to the next job and returns that job's offset.
     pub(crate) fn end_run_out_of_turn(
         &mut self,
         key: &Arc<str>,
@@ -295,8 +301,8 @@ impl Backlog {
         }
     }
 
-    /// Initializes `Lock::passed_count` for all keys. Called when the consumer's ledger is created, which counts the
-    /// jobs by state.
+    /// For every key, counts the records that were skipped because the key was locked, and stores the count in
+    /// `Lock::passed_count`. Called when the consumer starts to count its jobs by state.
     pub(crate) fn init_skipped_counts(&mut self, source: RecordSource<'_>) {
         for (_, key) in self.locks.keys_with_skipped().cloned().collect::<Vec<_>>() {
             self.update_skipped_count(&key, source);
@@ -350,9 +356,11 @@ impl Backlog {
         self.locks.ready_keys().map(|(_, key)| key)
     }
 
-    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner. The exception is
-    /// a lock whose jobs are running *out of turn* (without holding the lock), which must have no owner. All other
-    /// pending jobs of the key must be in the lock's queue.
+    /// Checks the keys' locks against the pending jobs, and returns whether they are consistent.
+    ///
+    /// Each taken lock must have exactly one owner, and the key's other pending jobs must wait in the lock's queue.
+    /// There is one exception: while jobs of the key run without holding the lock (*out of turn*), the lock must have
+    /// no owner.
     pub(crate) fn locks_agree(&self, jobs: &PagedMap<u64, PendingJob>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
         let mut out_of_turn = BTreeSet::new();

@@ -1,10 +1,12 @@
-//! Sorts the records of a topic into lanes. New records are sorted at the end of their log entry. A large backlog is
-//! sorted over several entries. A *review* recounts the lanes to find deleted jobs.
+//! Sorts the records of a topic into *lanes*: groups of jobs that are selected by key and take turns. New records are
+//! sorted at the end of their log entry. A large backlog is sorted over several entries. No job starts until that is
+//! done, because any unsorted record could belong to a new lane.
 //!
 //! With lanes, the consumer's cursor in the topic (the *search*) delivers nothing. It runs to the end of the topic, and
-//! only records in each lane where that lane's jobs begin. A lane looks up its later jobs in the topic's index, so its
-//! memory does not grow with its backlog. No job starts until a backlog is sorted, because any unsorted record could
-//! belong to a new lane.
+//! notes where each lane's jobs begin. A lane looks up its later jobs in the topic's index, so its memory does not grow
+//! with its backlog.
+//!
+//! A *review* recounts the jobs in the lanes, to find out which were deleted.
 
 use std::sync::Arc;
 
@@ -33,8 +35,8 @@ use crate::{
 /// Minimum time between two *reviews*, which recount the backlogs. Above 10,000 lanes, the time grows in proportion to
 /// the number of lanes.
 const RECOUNT_INTERVAL_MS: u64 = 1_000;
-/// A NATS consumer with at most this many lanes keeps [`LaneSorting::low`] exact. The acknowledgement floor that NATS
-/// clients see depends on that value.
+/// Up to this many lanes, a NATS consumer keeps [`LaneSorting::low`] equal to the lowest waiting offset, instead of
+/// just a lower bound. That value determines the acknowledgement floor that NATS clients see.
 const MAX_LANES_EXACT_FLOOR: usize = 64;
 
 impl Lanes {
@@ -110,8 +112,8 @@ impl Lanes {
         };
     }
 
-    /// Empties the lanes and starts to sort their jobs again. The first `parts` parts of a key form the name of its new
-    /// lane. `next` is the consumer's cursor in the topic, and `waiting` is the number of jobs to sort.
+    /// Empties the lanes and starts to sort their jobs again. From now on, a job's lane is named by the first `parts`
+    /// parts of its key. `next` is the consumer's cursor in the topic, and `waiting` is the number of jobs to sort.
     fn restart_with_key_parts(&mut self, parts: u64, next: u64, waiting: u64) {
         let again_from = self.compute_lowest_offset();
         if again_from.is_some() {
@@ -325,8 +327,8 @@ impl Backlog {
         self.lanes.as_mut().expect("the caller has seen the lanes")
     }
 
-    /// Sorts records into lanes until the budget `steps` runs out. Sorts nothing until [`Self::reassign_next_pending`] has
-    /// finished.
+    /// Sorts records into lanes until the budget `steps` runs out. If the lanes have changed, sorts nothing until
+    /// [`Self::reassign_next_pending`] has gone through all pending jobs.
     pub(super) fn sort_into_lanes(&mut self, steps: &mut usize, source: RecordSource<'_>) {
         let is_done = self.lanes().sorting.pending_from.is_none()
             && self.sort_free_keys(steps)
@@ -469,7 +471,8 @@ impl Backlog {
         true
     }
 
-    /// Advances the sorting to `offset + 1`, and counts the record at `offset` if `is_job` is set.
+    /// Marks the records up to `offset` as sorted into lanes. If `is_job` is set, the record at `offset` is counted as
+    /// a sorted job.
     pub(super) fn advance_past_record(&mut self, offset: u64, is_job: bool) {
         let sorting = &mut self.lanes_mut().sorting;
         if let Some(from) = &mut sorting.again_from {

@@ -34,7 +34,7 @@ use crate::{
 pub(super) struct GroupTracking {
     /// The number of the last checked delivery.
     checked: u64,
-    /// The tokens of the current entry's pulls.
+    /// The tokens that identify the workers who pull jobs in the current log entry.
     pulls: Vec<u64>,
     /// The number of each record's last delivery.
     receipts: BTreeMap<u64, u64>,
@@ -59,8 +59,8 @@ pub(super) struct GroupTracking {
 struct HeldJob {
     token: u64,
     offset: u64,
-    /// The start of the worker's timeout for this job. This is the time of the delivery, or of the same worker's last
-    /// answer to an earlier delivery.
+    /// When the worker's timeout for this job started. It starts at the delivery, and restarts whenever the same worker
+    /// answers an earlier delivery.
     since_ms: u64,
 }
 
@@ -69,8 +69,8 @@ struct HeldJob {
 pub(super) struct Results {
     /// The body of each job's result.
     stored: BTreeMap<String, String>,
-    /// The outcomes of finishes, as reported to workers. Each item is a result body, and whether it was reported as
-    /// stored.
+    /// What workers were told when they finished a job. Each item is the result's body, and whether the worker was told
+    /// that it was stored.
     claims: Vec<(String, bool)>,
     /// The accepted answers to each delivery of a job, by delivery number.
     answers: BTreeMap<u64, Vec<LastAnswer>>,
@@ -130,8 +130,8 @@ impl Oracle {
         self.0.lock().book.results.told.push(told);
     }
 
-    /// Records what a worker was told about its finish: `is_stored` is true if the result `body` was reported as
-    /// stored.
+    /// Records what a worker was told when it finished a job. `is_stored` is true if it was told that the job's result,
+    /// `body`, was stored.
     pub(crate) fn record_finish_outcome(&self, body: &str, is_stored: bool) {
         self.0
             .lock()
@@ -253,8 +253,8 @@ impl Model {
 }
 
 impl Inner {
-    /// Applies a group change, a dead letter or a finish to the model. `outcomes` are the results that the reference
-    /// state produced for it.
+    /// Applies a request to the model: a group change, a dead letter, or the end of a job together with its results.
+    /// `outcomes` are what the reference state answered for these records.
     pub(in crate::world::oracle) fn work(
         &mut self,
         world: &World,
@@ -486,8 +486,8 @@ impl Inner {
                 }
             }
             model.check_pending(world, group, stored, now_ms);
-            // Copy the dead-letter topic's settings from the reference. While records need their dead letters, these
-            // settings exempt the topic from retention.
+            // Copy the dead-letter topic's settings from the reference state into the model. The model needs them,
+            // because they exempt the topic from retention while its dead letters are still needed.
             let dead = key.dead_topic();
             let settings = self
                 .reference

@@ -1,7 +1,7 @@
-//! Checks two things that the tasks' queue stores for programs: the settings that the programs declare in code, and the
-//! crashes that must be reported to them.
+//! Checks two things that the simulated task queue stores for the applications that use it:
 //!
-//! The only setting checked is `keep_done`, which the clients vary.
+//! - The settings that the applications declare in code. Only `keep_done` is checked, which the clients vary.
+//! - The crashed jobs that must still be reported to an application.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::{count::Count, topic_names::TASKS, world::World};
 pub(super) struct Programs {
     keep_done_ms: Option<u64>,
     in_code_ms: Option<u64>,
-    /// Maps the offset of each unreported dead letter to the earliest time when a program can claim it.
+    /// The crashed jobs that no application has been told about yet. Maps the offset of each one's dead letter to the
+    /// earliest time when an application can take it.
     letters: BTreeMap<u64, u64>,
 }
 

@@ -30,7 +30,7 @@ pub(in crate::world::oracle) struct Requests {
 struct Request {
     records: Vec<Record>,
     asked_us: u64,
-    /// The expected answer for each time that the request appears in the log. An answer has one line for each record.
+    /// The expected answers, one for each copy of the request in the log. An answer has one line for each record.
     answers: Vec<Vec<String>>,
 }
 
@@ -78,7 +78,8 @@ impl Requests {
         self.asked.contains_key(id)
     }
 
-    /// Checks the answers. The oracle must know all entries that any node has applied.
+    /// Checks the nodes' answers against the log. Call it only when the oracle has seen every log entry that any node
+    /// has applied.
     pub(in crate::world::oracle) fn check_answers(&mut self, world: &World) {
         for (who, id, lines) in self.unproven.drain(..) {
             world.count(Count::AnswerAsModel);
@@ -368,7 +369,7 @@ impl Topic {
     }
 }
 
-/// Returns the fields that the client chose.
+/// Returns the fields of `record` that the client sets, as opposed to those that the cluster assigns.
 fn content(record: &Record) -> impl PartialEq {
     (
         &record.topic,
