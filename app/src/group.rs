@@ -1,4 +1,5 @@
-//! Consumer groups: the board of a group or a queue, and the figures about groups on the page of a topic.
+//! The user interface for consumer groups: the dashboard of a group or a queue, and the statistics about groups on a
+//! topic's page.
 
 mod actions;
 mod charts;
@@ -107,8 +108,8 @@ impl Groups {
             )
         });
         let live = use_live();
-        // Once true, the value stays true, because the log format never decreases. This keeps the board stable at times
-        // when no node reports its format.
+        // Whether the cluster's log format supports job records. Once true, it stays true, because the format never
+        // decreases. So the page does not flicker when, for a moment, no node reports its format.
         let has_records = Memo::new(move |before: Option<&bool>| {
             before == Some(&true)
                 || live
@@ -187,7 +188,8 @@ impl Group {
         self.is_queue() && self.all.has_records.get()
     }
 
-    /// Returns the link to a job's page, or to its message's page if the job has none.
+    /// Returns the link to a job's page. If the cluster keeps no details of jobs, links to the page of the job's
+    /// message instead.
     fn job_href(self, offset: u64) -> String {
         let page = if self.has_records() {
             pages::job_at

@@ -98,7 +98,7 @@ test.describe('with false clocks', () => {
     await page.emulateMedia({ colorScheme: 'light', reducedMotion: 'reduce' });
     await dashboard.open('/time');
     await dashboard.expectClock('n3', 'outvoted');
-    // Waits until the strips show more than 20 estimates and the drift is measured.
+    // Wait until the clock charts show more than 20 estimates and the drift is measured.
     await expect
       .poll(async () => ((await page.locator('[data-pair] path.dots').first().getAttribute('d')) ?? '').split('M').length, {
         timeout: 50_000,

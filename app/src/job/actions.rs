@@ -64,8 +64,8 @@ pub(super) struct Actions {
     job: Job,
     open: RwSignal<Option<Form>>,
     operation: Operation,
-    /// The job's `LastStart` when the last action ran. Once the job's current `LastStart` differs, the action's result
-    /// message is outdated. `None` if the message does not expire.
+    /// The job's `LastStart` at the time of the user's last action. The action's success message is hidden once the
+    /// job's `LastStart` changes. `None` if the message never expires.
     noted_at: RwSignal<Option<LastStart>>,
 }
 
@@ -264,7 +264,7 @@ impl Actions {
             let (sending, follow) = (draft.send(), follow.clone());
             self.run(false, async move {
                 let copy = sending.await?;
-                // Go to the copy only if the user has not left this page while the request ran.
+                // Navigate to the new job only if the user has not left this page while the request ran.
                 if !self.open.is_disposed() {
                     let original = self.job.address.get_untracked().serial.unwrap_or(0);
                     follow(&format!("{}&copy_of={original}", copy.href()));

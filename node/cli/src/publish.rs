@@ -75,9 +75,11 @@ async fn publish_one(
         warn("white space at the ends of the message is removed; --whole keeps it");
     }
     let result = match source {
-        // Use `PUB` for a text that contains a backslash or a CR. If `PUBLISH` sent this text, the old `HISTORY`
-        // command would later return it altered. But `PUB` cannot carry headers or an expected offset, so use it only
-        // if the message has neither. All other messages use `PUBLISH`, whose reply always includes the offset.
+        // Send a text that contains a backslash or a CR with `PUB`. Sent with `PUBLISH`, it would come back altered
+        // from the old `HISTORY` command.
+        //
+        // `PUB` cannot carry headers or other options, so a message that has any still uses `PUBLISH`. So do all other
+        // messages, because the reply to `PUBLISH` always includes the offset.
         Source::Text(text) if is_plain && text.contains(['\\', '\r']) => {
             let id = Some(id.clone());
             client.publish(&options.topic, &text, id, options.timeout).await

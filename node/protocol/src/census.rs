@@ -26,8 +26,8 @@ pub struct Census {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     Open,
-    /// No cluster has the votes of more than half of the addresses. But the leading cluster has a majority if the
-    /// silent addresses in its member list are counted too.
+    /// No cluster has been named by more than half of the addresses. But the cluster with the most votes reaches a
+    /// majority if its members that have not answered are counted too.
     Likely,
     Decided,
 }
@@ -51,8 +51,8 @@ struct Candidate<'a> {
     voter: &'a NodeSpec,
     line: &'a NodesLine,
     answers: usize,
-    /// The number of addresses that voted for the cluster, plus the silent addresses that the cluster lists as its
-    /// members.
+    /// The number of addresses attributed to the cluster: those whose node named it, plus those that did not answer but
+    /// are in its member list.
     covered: usize,
 }
 
@@ -157,8 +157,8 @@ impl Census {
         }))
     }
 
-    /// Returns an error if the vote has chosen a cluster other than `cluster_id`, or if the vote is in doubt. Succeeds
-    /// if no address has reported a cluster.
+    /// Fails if the nodes' answers point to a cluster other than `cluster_id`, or do not point to any single cluster.
+    /// Succeeds if no node has reported a cluster yet.
     pub fn check(&self, cluster_id: &str) -> Result<(), Doubt> {
         match self.choice()? {
             Some(choice) if choice.cluster_id != cluster_id => Err(Doubt(format!(
@@ -200,16 +200,16 @@ impl Census {
         candidates
     }
 
-    /// Returns a member in `line` that is not among the census's addresses. Such a member shows that the addresses were
-    /// meant for another cluster.
+    /// Looks for a sign that the client's addresses were meant for another cluster. Returns a member listed in `line`
+    /// whose address is not one of the client's.
     fn find_unlisted_member<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
-        // Return `None` if none of the members is among the census's addresses. That is normal if the client uses
-        // forwarded ports or other host names, so the member list then proves nothing.
+        // Return `None` if no member has one of the client's addresses. That is normal if the client uses forwarded
+        // ports or other host names, so the member list then proves nothing.
         let mut members = line.nodes.iter();
         let (member, voter) = members.find_map(|member| Some((member, self.voter_with_address(member)?)))?;
         let has_names = member.id == voter.id;
-        // Ignore a member whose id is not in the census, because it could be the replacement of one of the census's
-        // nodes. This applies only if the census uses the nodes' real ids (`has_names`).
+        // Ignore a member whose id the client does not know, because it could have replaced one of the client's nodes.
+        // Ids can be compared only if the client uses the nodes' real ids (`has_names`).
         let is_new_name =
             |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
         (line.nodes.iter()).find(|member| self.voter_with_address(member).is_none() && !is_new_name(member))

@@ -49,29 +49,29 @@ const VERSION: u8 = 1;
 /// | 9 | and [`Request::MissingBackups`] |
 /// | 10 | and [`Request::Found`] |
 pub const FRAMES: u32 = 10;
-/// The first value of [`FRAMES`] that includes [`Request::Found`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Found`].
 pub const FOUND_FRAMES: u32 = 10;
-/// The first value of [`FRAMES`] that includes [`Request::MissingBackups`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::MissingBackups`].
 pub const MISSING_BACKUPS_FRAMES: u32 = 9;
-/// The first value of [`FRAMES`] that includes [`Request::Configuration`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Configuration`].
 pub const CONFIGURATION_FRAMES: u32 = 8;
-/// The first value of [`FRAMES`] that includes [`Request::DiskReport`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::DiskReport`].
 pub const DISK_REPORT_FRAMES: u32 = 8;
-/// The first value of [`FRAMES`] that includes [`Request::Cut`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Cut`].
 pub const CUT_FRAMES: u32 = 8;
-/// The first value of [`FRAMES`] that includes [`Request::Advance`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Advance`].
 pub const ADVANCE_FRAMES: u32 = 7;
-/// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::FollowersRead`].
 pub const FOLLOWERS_READ_FRAMES: u32 = 6;
-/// The first value of [`FRAMES`] that includes log format 2.
+/// The first version of the protocol between nodes ([`FRAMES`]) that supports log format 2.
 pub const FORMAT_2_FRAMES: u32 = 3;
-/// The first value of [`FRAMES`] that includes log format 3.
+/// The first version of the protocol between nodes ([`FRAMES`]) that supports log format 3.
 pub const FORMAT_3_FRAMES: u32 = 5;
-/// The first value of [`FRAMES`] that includes the connections for NATS messages.
+/// The first version of the protocol between nodes ([`FRAMES`]) that has the connections for NATS messages.
 pub const NATS_FRAMES: u32 = 4;
-/// The first value of [`FRAMES`] that includes [`Request::Entries`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Entries`].
 pub const REPAIR_FRAMES: u32 = 5;
-/// The first value of [`FRAMES`] that includes [`Request::Grants`].
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Grants`].
 pub const GRANTS_FRAMES: u32 = 5;
 const FLAG_RESPONSE: u8 = 1;
 const FLAG_TRACED: u8 = 2;

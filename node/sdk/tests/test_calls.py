@@ -297,9 +297,9 @@ def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplo
     message = task.options(id="a", headers=given).message(value)
     assert repr(run(task, message)) == repr(value)
     assert task.message(value).headers["job-call"][:16] not in str(message.headers)
-    # In a released version, the worker passes all headers to its tracer, and the tracer can drop a `traceparent` that
-    # is too long. The test tolerates that loss (`may_drop`) for the raw headers, but not for headers that `without_own`
-    # has cleaned.
+    # Workers of an earlier release pass the raw headers to their tracer, which can drop a `traceparent` that is too
+    # long. So the test allows that loss (`may_drop`) for raw headers. Headers cleaned by `without_own` must lose
+    # nothing.
     for headers, may_drop in (message.headers, count > 1), (wiber.tracing.without_own(message.headers), False):
         propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
         assert forwarded == given or (may_drop and not forwarded)

@@ -107,8 +107,8 @@ impl Events {
         let until_beat_us = REPORT_INTERVAL_US - report.cluster_us().rem_euclid(REPORT_INTERVAL_US);
         let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
-            // Also end the wait on the first status change after the due time (`beat`), without waiting for the timer.
-            // The timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
+            // Check the due time (`beat`) after every status change too, instead of relying on the timer alone. The
+            // timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
             if Instant::now() >= beat || report.role_and_term() != sent_state {
                 return;
             }
@@ -146,7 +146,7 @@ fn listen(
     report: Report,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
-    // The listener subscribes before its first document is created, so that it misses no change.
+    // Subscribe before building the first status document, so that no change in between is missed.
     let mut status = events.status.subscribe();
     events.report.get_or_init(|| report.clone());
     events.new_listener.notify_one();

@@ -117,8 +117,8 @@ struct Reader<'a> {
     turn_bytes: usize,
     awaited: Option<AwaitingBody>,
     batch: Option<OpenBatch>,
-    /// The start position of each batch among the writer's records. The writer never contains both batches and other
-    /// records.
+    /// Where each atomic batch starts among the records in the writer. The writer holds either only batches or only
+    /// records outside of batches.
     heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,

@@ -1,7 +1,7 @@
 //! NATS over WebSocket (RFC 6455).
 //!
-//! The frames carry one stream of bytes, and a browser puts its whole backlog into one frame. So payloads are passed on as
-//! they arrive, and a frame of any size takes no memory.
+//! The frames together carry one stream of bytes. A frame can be huge, because a browser puts everything that it has
+//! queued into one. So a frame is never buffered whole: its payload is passed on as it arrives.
 
 use std::{
     io::{self, Cursor},

@@ -23,8 +23,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Marks the log as deleted up to the snapshot's last entry. `cut_entry` is the entry that decided this cut (see
-    /// [`crate::UpkeepState::cut_entry`]).
+    /// Notes in the snapshot that the log is deleted up to the snapshot's last entry. `cut_entry` is the log entry that
+    /// ordered this deletion (see [`crate::UpkeepState::cut_entry`]).
     #[must_use]
     pub fn at_cut(mut self, cut_entry: Option<u64>) -> Self {
         self.checkpoint.cut = self.checkpoint.applied;

@@ -30,8 +30,8 @@ pub struct Gap {
     /// The position of the first damaged frame, or 0 for the segment's header.
     position: u64,
     entries: Range<u64>,
-    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries. `entries` does not
-    /// include those, and the hash must then come from the other log.
+    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries, which `entries`
+    /// leaves out. The hash must then come from the copy of the log that is used for the repair.
     hash_before: Option<u64>,
     hash_after: u64,
     /// The file position at which the gap ends. Only set if the gap begins with purged entries.
@@ -64,8 +64,8 @@ impl Gap {
         }
     }
 
-    /// Returns the gap after the valid frames of a segment. `end` is `(index, hash)` at the segment's end, if known. Returns
-    /// `None` if the end of the gap cannot be determined.
+    /// Returns the gap that begins where a segment's valid frames end, or `None` if it is unknown where the gap ends.
+    /// `end` is `(index, hash)` at the end of the segment, if known.
     pub(crate) fn after_valid_frames(
         scanned: &SegmentScan,
         window: &mut BufferedFile,
@@ -88,8 +88,8 @@ impl Gap {
         }))
     }
 
-    /// Removes the purged entries, those below `first_index`, from the gap's missing entries. `segment` is the open
-    /// log's segment that contains this gap.
+    /// Shrinks the gap's list of missing entries to those from `first_index` on, because earlier entries are purged.
+    /// `segment` is the segment of the open log that contains this gap.
     pub(crate) fn without_purged(
         mut self,
         first_index: u64,
@@ -104,8 +104,8 @@ impl Gap {
         Ok(self)
     }
 
-    /// If the gap needs a hash from the other log, returns the index to ask for. Pass that hash to
-    /// [`Self::with_hash_before`]. Returns `None` if no hash is needed.
+    /// Returns the log index whose hash must be fetched from another copy of the log, or `None` if the gap needs none.
+    /// Pass the fetched hash to [`Self::with_hash_before`].
     pub fn needs_hash_at(&self) -> Option<u64> {
         self.hash_before.is_none().then(|| self.entries.start - 1)
     }

@@ -146,10 +146,10 @@ pub(crate) struct LockedState {
     queue_bytes: usize,
     /// The newest commit position that is not written yet. A newer position replaces it.
     pub(crate) committed: Option<(u64, u64)>,
-    /// If the next purge empties the log, the chain of hashes continues from this mark. See
+    /// Where the chain of entry hashes continues if the next purge leaves the log empty. See
     /// [`crate::Log::continue_chain`].
     pub(crate) next_chain: Option<Mark>,
-    /// True while the writer sleeps without a timeout. A new commit position must then wake it.
+    /// True while the writer sleeps without a timeout. Whoever sets a new commit position must then wake the writer.
     is_asleep: bool,
     /// The size of all frames that are not flushed yet.
     pub(crate) unflushed_bytes: u64,
@@ -287,8 +287,8 @@ impl Shared {
     /// Returns `None` if the writer can stop, because the log is closed or has failed.
     pub(crate) fn wait_and_take(&self, other_work: bool) -> Option<Vec<Command>> {
         let mut locked = self.locked.lock();
-        // Whether the next wait ends after `COMMIT_HINT_TIMEOUT`, so that a new commit position is saved even if no
-        // command arrives.
+        // While this is true, the wait below times out after `COMMIT_HINT_TIMEOUT`, so that a new commit position is
+        // saved even if no command arrives.
         let mut awaits_commit_hint = true;
         while locked.queue.is_empty() && !other_work {
             if locked.phase != Phase::Open {

@@ -30,8 +30,8 @@ const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
 const VERSION_OFFSET: usize = 4;
 const PAYLOAD_OFFSET: usize = 48;
-/// The payload length that a start record declares. A [`LostTail`] is stored after these bytes, where earlier releases
-/// ignore it.
+/// The payload length written in the header of the `start` file's record. A [`LostTail`] is stored beyond this length,
+/// so that earlier releases ignore it.
 const START_BYTES: usize = 32;
 
 /// The kind of record in a file. The file contains it as a number.
@@ -53,14 +53,15 @@ impl SlotKind {
     }
 }
 
-/// An open file with two slots.
+/// An open file that stores one small value twice, in two slots, so that a crash during a write leaves one of them
+/// valid.
 pub(crate) struct Slots {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     kind: SlotKind,
     stamp: Stamp,
     sequence: u64,
-    /// The version of the next write.
+    /// The format version in which the next slot is written.
     pub(crate) version: u32,
     /// The expected contents of the two slots. Scrubbing compares the file with these bytes.
     written: [[u8; SLOT_BYTES]; 2],
@@ -142,9 +143,9 @@ impl Slots {
             with_context("read", &path, file.read_at(&mut bytes, at))?;
             // Pick the valid slot with the highest sequence number.
             //
-            // A save writes the original record to `slot_position(sequence)`, and then a copy to the other slot. If
-            // both are valid, prefer the original. If only the copy is valid, treat its sequence number as one higher,
-            // so that `slot_position` points to the copy's slot.
+            // Each save writes its record twice: first to `slot_position(sequence)`, then as a copy to the other slot.
+            // If both are valid, prefer the first. If only the copy is valid, add one to its sequence number, so that
+            // `slot_position` points to the slot that holds it.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, slot_position(sequence) == at), payload)) {
@@ -200,7 +201,8 @@ impl Slots {
         let slot = encode(self.version, self.kind, self.stamp, self.sequence, payload);
         let written = self.write_slot(slot, self.sequence + 1);
         match with_context("write", &self.path, written) {
-            // Ignore a full disk here, because the record is already durable without its copy.
+            // Ignore a full disk here. The payload is already durable in the first slot, and this write was only its
+            // second copy.
             Err(failure) if failure.is_full() => Ok(()),
             written => written,
         }
@@ -332,7 +334,8 @@ impl Start {
         out
     }
 
-    /// Decodes the log's start and its lost tail. `slots` and `bytes` are the two results of [`Slots::open`].
+    /// Decodes where the log starts, and any record of entries that were lost from its end. `slots` and `bytes` are the
+    /// two results of [`Slots::open`].
     pub(crate) fn read(slots: &Slots, bytes: &[u8]) -> Result<(Self, Option<LostTail>), OpenError> {
         let start = Self::decode(bytes).ok_or_else(|| {
             damaged(

@@ -42,7 +42,7 @@ pub const MAX_SYNCHRONISED_BOUND_NS: i64 = 250 * MS;
 /// If cluster time differs from the majority's wall clocks by more than this value, cluster time jumps to match them.
 /// Smaller differences are corrected gradually.
 pub(crate) const STEP_THRESHOLD_NS: i64 = SECOND;
-/// A node leaves its clock model only after the `LeaveReason` has persisted for this long.
+/// A node abandons its current cluster time only after the reason for it (a `LeaveReason`) has lasted this long.
 const LEAVE_DELAY_NS: i64 = SECOND;
 /// How long a new cluster waits for the clocks of all nodes. Then cluster time starts without the missing ones.
 const BOOTSTRAP_WAIT_NS: i64 = SECOND;
@@ -143,7 +143,8 @@ impl ClockSync {
             peer.votes = votes;
             self.peers.push(peer);
         }
-        // The peers have new indexes, so update the indexes in `falsetickers`.
+        // The peers have new indexes, so update the list of nodes with wrong wall clocks (`falsetickers`), which refers
+        // to them by index.
         let place_of = |name: &String| self.peers.iter().position(|peer| peer.name == *name);
         self.view.falsetickers = named
             .into_iter()
@@ -258,8 +259,8 @@ impl ClockSync {
         outcome
     }
 
-    /// Discards all measurements, because fault injection changed the rate of this node's clock. The peers discard
-    /// theirs when they see the new `run`.
+    /// Discards all measurements, because fault injection changed the rate of this node's clock. `run` is a new id for
+    /// the clock. When the peers see it, they discard their measurements too.
     pub fn on_rate_changed(&mut self, run: u64) {
         self.own.run = run;
         // Clear the error bound, because it is not valid at the new rate.
@@ -314,8 +315,8 @@ impl ClockSync {
             .map_or_else(|| self.own.name.clone(), |peer| peer.name.clone())
     }
 
-    /// Returns whether this process started less than `LEASE_EXPIRY_WAIT_NS` ago. If so, peers could still be relying
-    /// on a clock model that this node announced before its restart.
+    /// Returns whether peers could still be relying on what this node promised about its clock before it restarted.
+    /// That is so for `LEASE_EXPIRY_WAIT_NS` after the process starts.
     fn may_have_promised(&self, now_ns: i64) -> bool {
         let since_ns = self.started_ns.map_or(0, |started_ns| now_ns - started_ns);
         since_ns < LEASE_EXPIRY_WAIT_NS

@@ -14,11 +14,11 @@ const MAX_BINARY_BYTES: usize = 512;
 pub struct JobOutline {
     /// The job without its key, options, data, result and errors. `null` if the queue does not have the job.
     pub job: Option<JobRecord>,
-    /// If the id now belongs to another job, the serial of that job.
+    /// If a newer job now has the same id, that job's serial number.
     pub newer_serial: Option<u64>,
 }
 
-/// The parts of a job that its outline leaves out.
+/// The large parts of a job that its short summary leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobTexts {
@@ -29,7 +29,7 @@ pub struct JobTexts {
     pub result: Option<Content>,
 }
 
-/// The start of a job's data or result, or of a step's value.
+/// The first bytes of a job's data, of its result, or of a step's value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Content {
@@ -64,7 +64,7 @@ impl Content {
     }
 }
 
-/// Up to ten children of a join, by their positions.
+/// Up to ten of the child jobs that a parent started together, in the order in which it listed them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ListedChildren {
@@ -79,6 +79,6 @@ pub struct ListedChildren {
 pub struct ListedChild {
     pub position: u64,
     pub queue: String,
-    /// The child's outline, with the start of its result and the cause of its error.
+    /// A summary of the child job, with the beginning of its result and the cause of its error.
     pub job: JobRecord,
 }

@@ -34,15 +34,16 @@ const STALL_GRACE: Duration = Duration::from_secs(2);
 const SLOW_READER_STALL_GRACE: Duration = Duration::from_secs(8);
 /// The wait before a reader reconnects to a node grows by one step for every `CONNECTIONS_PER_BACKOFF_STEP` open connections.
 const CONNECTIONS_PER_BACKOFF_STEP: usize = 1_000;
-/// The wait before reconnecting grows by at most this many steps. Further clients share their subscriptions, and do not
-/// reconnect one by one.
+/// The more clients there are, the longer they are told to wait before reconnecting, up to this many steps. More is not
+/// needed, because any further clients share their subscriptions and so do not reconnect one by one.
 const MAX_BACKOFF_STEPS: usize = 12;
 
 /// The state of one client's connection. Each request carries it as an extension.
 pub(crate) struct Connection {
     pub(crate) all: Arc<Connections>,
     peer: Option<SocketAddr>,
-    /// All bytes that count towards the budget. `queued_bytes` is the part that only waits for the client to read it.
+    /// The bytes of this connection that count towards the memory budget. `queued_bytes` is the part of them that is
+    /// just waiting for the client to read it.
     held_bytes: AtomicUsize,
     queued_bytes: AtomicUsize,
     has_had_room: AtomicBool,
@@ -71,8 +72,8 @@ pub(super) struct Stall {
     pub bytes: usize,
     pub time: Duration,
     pub is_excused: bool,
-    /// Whether the stall has lasted long enough to allow disconnecting the client when other clients need its memory or
-    /// its connection.
+    /// Whether the client has not read for so long that it can be disconnected if other clients need the memory or the
+    /// connection.
     pub is_long: bool,
 }
 
@@ -148,7 +149,7 @@ impl Connection {
         Charge(self.clone(), bytes)
     }
 
-    /// Returns when the client last read after it had fallen behind.
+    /// Returns when the client last resumed reading, after a write to its socket had blocked.
     pub(crate) fn resumed_at(&self) -> Option<Instant> {
         self.state.lock().resumed_at
     }
@@ -282,7 +283,7 @@ impl Drop for RequestGuard {
     }
 }
 
-/// A slot in the limit of waiting (long-lived) clients. Dropping it frees the slot.
+/// Counts one waiting (long-lived) client towards the limit on such clients, until it is dropped.
 pub(crate) struct WaitingSlot {
     connection: Arc<Connection>,
     _permits: [OwnedSemaphorePermit; 2],

@@ -1,5 +1,5 @@
-//! The actions that a demonstration scene can perform on the cluster. The stage records each change before making it,
-//! and undoes all changes at the end.
+//! The actions that a demonstration can perform on the cluster. Each change is noted before it is made, and all changes
+//! are undone at the end.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ use crate::{cluster::now_ms, faults::Faults, own_cluster::OwnCluster};
 const SCENE_TOPIC_DESCRIPTION: &str = "a scene of the Goals page";
 /// A scene deletes at most this many topics that crashed gateways left behind.
 const MAX_LEFTOVER_TOPICS: u64 = 100;
-/// The minimum age of a leftover topic. A younger topic may belong to a scene that another gateway is still playing. The
-/// value includes a margin for clock differences.
+/// A demonstration's topic counts as left over only once it is this old. A younger one may still be in use by another
+/// gateway. The value includes a margin for clock differences.
 const LEFTOVER_AGE_S: i64 = 600;
 /// How long a scene waits for a condition. It checks the condition every `POLL_INTERVAL`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);

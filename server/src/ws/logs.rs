@@ -27,7 +27,8 @@ const DEFAULT_TAIL: u64 = 200;
 pub(super) struct LogsQuery {
     /// The number of existing lines that are sent before new ones, at most [`crate::tail::MAX_TAIL_LINES`].
     tail: usize,
-    /// Whether lines come in `lines` frames, the first of which has all existing lines.
+    /// Whether to send several lines at a time, in `lines` frames. The first frame then holds all the lines that
+    /// already exist.
     batch: bool,
 }
 
@@ -55,7 +56,7 @@ pub(super) enum Frame {
         /// The time zone of the lines.
         utc_offset_min: i32,
     },
-    /// Only with `batch`: the gateway has no such log, so reconnecting does not help.
+    /// The gateway does not have the requested log, so reconnecting does not help. Sent only if `batch` is set.
     Unavailable {
         detail: String,
     },

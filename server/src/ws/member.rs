@@ -1,10 +1,10 @@
-//! Makes a WebSocket a member of a consumer group. The client receives records, and answers each one by its offset or its
-//! receipt.
+//! Makes a WebSocket a member of a consumer group. The client receives records, and answers each one by its offset or
+//! its receipt.
 //!
-//! The gateway confirms each answer. The confirmations may be sent in any order, so each contains the record's offset.
+//! The gateway confirms each answer. The confirmations can arrive in any order, so each contains the record's offset.
 //!
-//! When the socket closes, the commands that it has sent still run. Then the group redelivers all unacknowledged records,
-//! unless the gateway shuts down ([`seat`]).
+//! When the socket closes, the commands that it has sent still run. Then the group redelivers all unacknowledged
+//! records. For the exception, a socket that closes because the gateway shuts down, see [`seat`].
 
 mod command;
 mod in_flight;
@@ -89,9 +89,11 @@ pub(super) fn frames(
                 () = &mut recreated => break,
                 event = socket.seat.member().next_detailed() => match event {
                     Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
-                    // The worker accepts no more records, so drop this record. The node reclaims the records that never
-                    // reached the worker. That needs a receipt, and records in older log formats have none. Those
-                    // records are still sent to the worker, by the next match arm.
+                    // The worker accepts no more records, so drop this one. The node takes it back later, which needs
+                    // its receipt.
+                    //
+                    // Records in older log formats have no receipt, so the next match arm still sends those to the
+                    // worker.
                     Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
@@ -140,9 +142,10 @@ impl SharedMemberState {
         self.messages.group(&self.topic, &self.group)
     }
 
-    /// Returns whether a record that the socket delivered up to the time `until` could still be pending. The socket's
-    /// own state is not enough, because the worker can also answer and extend records on other connections. So this
-    /// method asks the cluster.
+    /// Returns whether a record that this socket delivered at or before `until` could still be unacknowledged.
+    ///
+    /// Asks the cluster, because the socket alone cannot tell: the worker can also answer records, or extend their
+    /// deadlines, on other connections.
     async fn is_busy(self: Arc<Self>, until: Instant) -> bool {
         let Some(offset) = self.in_flight.lock().highest_open(until) else {
             return false;
@@ -290,8 +293,9 @@ impl Socket {
         Ok(None)
     }
 
-    /// Runs a command on the records in `about`. If `is_answer` is true and the command succeeds, marks these records
-    /// as answered. If the command fails, the error frame contains `offset`.
+    /// Runs a client's `command` on the records in `about`. `is_answer` says that the command ends their delivery, as
+    /// an ack or a nack does. If it then succeeds, the records are marked as answered. If it fails, the error frame
+    /// contains `offset`.
     fn start(
         &mut self,
         about: AffectedRecords,
@@ -302,7 +306,7 @@ impl Socket {
         let (shared, sent) = (self.shared.clone(), Instant::now());
         self.running.start(about.clone(), async move {
             let result = command.await;
-            // Also count the records as answered if the job was cancelled, because any answer ends the delivery of a
+            // An answer that is refused with `cancelled` counts too, because any answer ends the delivery of a
             // cancelled job.
             if is_answer
                 && result

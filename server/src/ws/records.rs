@@ -30,8 +30,8 @@ use crate::{
     worker,
 };
 
-/// Timeout for listing a topic's groups before a join. It is short, because a socket must open even while the nodes do
-/// not answer.
+/// Timeout for listing a topic's groups before a socket joins one. It is short, because the socket must open even while
+/// the nodes do not answer.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(JsonSchema)]
@@ -49,17 +49,18 @@ pub(super) struct RecordsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
+    /// When you resume a subscription, set this to the `cluster` from the event `connected`. If the cluster has been
+    /// replaced since then, you get the event `ended` and no records.
     cluster: Option<String>,
-    /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
-    /// notice, and delivery starts at offset 1.
+    /// When you resume a subscription to one topic, set this to the last `log_index` that you received. If the topic's
+    /// offsets have restarted since then, you get a notice, and delivery starts at offset 1.
     log_index: Option<u64>,
     /// Sorts the records by publish time. The node holds each record back for up to this many milliseconds, so that
     /// earlier ones can still arrive.
     #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
     order: Option<u64>,
-    /// Begins with the current value of each key of one topic. The only allowed start parameter is `from`, which resumes an
-    /// earlier subscription.
+    /// First delivers the current value of each key, and then new records. Needs a single topic. Of the start
+    /// parameters, only `from` is allowed; it resumes an earlier subscription.
     table: bool,
     /// Only the records with this key. Needs a single topic.
     key: Option<String>,
@@ -82,11 +83,11 @@ pub(super) struct RecordsQuery {
     worker_version: Option<String>,
     /// With `worker`, the machine on which it runs.
     worker_host: Option<String>,
-    /// With `worker`, says that the worker skips stored steps. Only such a worker may write steps and receive jobs that have
-    /// steps.
+    /// With `worker`, declares that the worker supports steps: it does not run a step again that an earlier attempt has
+    /// stored. Only such a worker can store steps, or receive jobs that have them.
     #[schemars(with = "Option<bool>")]
     steps: bool,
-    /// A ticket to use instead of a token, see `POST /api/events/{pattern}/ticket`. Excludes `group`.
+    /// A ticket to use instead of a token, see `POST /api/events/{pattern}/ticket`. Cannot be combined with `group`.
     #[expect(dead_code, reason = "the access control reads it")]
     ticket: Option<String>,
 }

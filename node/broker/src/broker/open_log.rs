@@ -1,4 +1,4 @@
-//! Opens the log of a member. Repairs the log and its snapshot first if they are damaged.
+//! Opens the log of a node that belongs to a cluster. First repairs the log and its snapshot if they are damaged.
 
 use std::sync::Arc;
 

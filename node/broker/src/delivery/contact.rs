@@ -17,7 +17,8 @@ const TAKEN_VALIDITY: Duration = Duration::from_millis(5);
 const PING_INTERVAL_RANGE: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PING_VALIDITY: Duration = Duration::from_millis(1_500);
 
-/// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ended_delivery_stats`].
+/// For one group member: how many of its deliveries have ended, and the number of the last one that timed out. See
+/// [`wiber_state::Holder::ended_delivery_stats`].
 type EndedDeliveries = (u64, u64);
 
 /// How a worker shows the node that it is still running.
@@ -94,14 +95,15 @@ impl WorkerContact {
         signs.record_sign_of_life(now);
     }
 
-    /// Checks for new answers. Call it when the member has no jobs left. Otherwise the member's last answer would be
-    /// detected only when the next job is sent, and would be mistaken for a fresh sign of life.
+    /// Checks whether the member has answered jobs since the last check. Call it when the member has no jobs left.
+    /// Otherwise its last answer would be noticed only when the next job is sent, and be mistaken for a fresh sign of
+    /// life.
     pub(super) fn record_idle(&self, ended: EndedDeliveries, now: Instant) {
         self.signs.lock().detect_job_answers(ended, now);
     }
 
-    /// Records that the deliveries up to the number `last` are being sent. They count as received at once if the worker
-    /// has shown a recent sign of life.
+    /// Notes that the deliveries up to number `last` are being sent. If the worker has recently shown a sign of life,
+    /// they immediately count as received.
     pub(super) fn record_sent(&self, last: u64, ended: EndedDeliveries, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();
         signs.detect_job_answers(ended, now);

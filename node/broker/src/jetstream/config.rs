@@ -119,8 +119,8 @@ fn take_unknown(unknown: &mut Map<String, Value>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the error `text` if `is_corrected` is true. In NATS's `pedantic` mode, the server refuses a value that it
-/// would otherwise silently adjust.
+/// Implements NATS's `pedantic` mode, which refuses a value that the server would otherwise silently adjust. Fails with
+/// `text` if the value needed adjusting (`is_corrected`).
 fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
     require_with(!is_corrected, (400, 10157), format_args!("pedantic mode: {text}"))
 }

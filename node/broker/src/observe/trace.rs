@@ -55,7 +55,7 @@ struct Inner {
     next_rpc_id: AtomicU64,
     rpcs_left_out: AtomicU64,
     permits: TraceRateLimits,
-    /// The log indexes of the newest *followed* entries, in ascending order. Every step of these entries is traced.
+    /// The log indexes of the newest entries that were chosen to be traced at every step, in ascending order.
     followed: Mutex<VecDeque<u64>>,
     /// The monotonic time of the last append or heartbeat from a leader. `u64::MAX` if none has arrived yet.
     leader_heard_us: AtomicU64,

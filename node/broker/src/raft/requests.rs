@@ -50,10 +50,11 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // During a leader's lease, the engine grants a vote only if the request says that this leader is
-            // transferring its leadership. Wiber's request has no such field, so fill in the leader that this node
-            // follows. This bypasses the lease, which is safe: the lease only prevents needless elections, and no read
-            // relies on it.
+            // The leader is handing over, so the vote must not wait for its lease to expire. The Raft engine allows
+            // that only if the request names the leader that is handing over. Wiber's request does not name it, so fill
+            // in the leader that this node follows.
+            //
+            // Bypassing the lease is safe: it only prevents needless elections, and no read relies on it.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(engine_stopped_error)?);
         }

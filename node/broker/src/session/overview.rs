@@ -21,12 +21,13 @@ use crate::{
 
 /// How long a request waits for a majority to confirm that this node is up to date.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
-/// A listing releases the state's lock after visiting about this many consumers and holders (group members and pulls).
+/// A listing releases the state's lock after it has visited about this many items. Each consumer, group member and pull
+/// counts as one.
 const VISITS_PER_LOCK: usize = 512;
-/// Once a page of figures holds this many job names, no further queue is added to it.
+/// Once a page of job statistics holds this many job names, no further queue is added to it.
 const JOB_NAMES_PER_PAGE: usize = 32;
 
-/// `(group, holder's token, number of running jobs)` for each holder to list.
+/// One item for each group member or pull to list: `(its group, its token, the number of jobs that it runs)`.
 type ListedHolders = Vec<(Key, u64, u64)>;
 
 impl Session {
@@ -41,9 +42,8 @@ impl Session {
         let (replica, is_stale) = self.possibly_stale_replica().await?;
         let _room = account.reserve_answer_page(0).await;
         let (mut seats, left_out) = self.list_holders(&replica, queue, name).await;
-        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, and each holder (a group member or a pull)
-        // receives a share of that limit. Visit the holders with the fewest jobs first, so that the busier holders can
-        // use the shares left over.
+        // Divide the limit of `MAX_LISTED_RUNNING` running jobs evenly among the group members and pulls. Start with
+        // those that run the fewest jobs, so that the busier ones can use what is left over.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {
@@ -81,7 +81,8 @@ impl Session {
         Ok(list)
     }
 
-    /// Returns `(matching holders, number of holders omitted)`. The limit is [`MAX_LISTED_WORKERS`].
+    /// Lists the group members and pulls that match `queue` and `name`, up to [`MAX_LISTED_WORKERS`]. Also returns how
+    /// many did not fit.
     async fn list_holders(
         &self,
         replica: &Replica,
@@ -119,8 +120,8 @@ impl Session {
         (seats, left_out)
     }
 
-    /// Returns the figures of `queue`. Without `queue`, returns one page of figures for the queues that the user may
-    /// read, starting after the name `after`.
+    /// Returns the job statistics of `queue`. Without `queue`, returns one page of statistics for the queues that the
+    /// user may read, starting after the name `after`.
     pub async fn figures(
         &self,
         queue: Option<&str>,

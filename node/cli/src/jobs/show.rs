@@ -39,8 +39,8 @@ impl ShowOptions {
             print_json(&job)
         } else {
             if job.state == JobStatus::Waiting {
-                // Request the job's outline, because only the outline says why a job does not start. The cluster
-                // rejects this request if the user is allowed to see only their own jobs.
+                // Why a job does not start is reported only by a separate request, `outline`. The cluster rejects that
+                // request if the user is allowed to see only their own jobs.
                 match client
                     .job(&self.queue.name, &self.id)
                     .with_serial(job.serial)

@@ -117,9 +117,10 @@ async fn relay(
     let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
-            // The gateway exited before its nodes were ready. Print the held-back output: it explains the failed start,
-            // or is the result of an option such as `--show-tokens`. But if the output starts with the gateway's
-            // address, print nothing, because that address no longer works.
+            // The gateway exited before its nodes were ready. Print its buffered output, which explains the failure or
+            // answers an option such as `--show-tokens`.
+            //
+            // Output that starts with the gateway's address is not printed, because that address no longer works.
             if !held.starts_with("Wiber: ") {
                 show(&held);
             }

@@ -16,7 +16,7 @@ fn client(cluster: &Cluster) -> Client {
     let config = std::fs::read(cluster.config()).expect("a configuration");
     let config = ClusterConfig::parse_bytes(&config, "cluster.yaml").expect("a configuration");
     let options = ClientOptions {
-        // The member must stay connected to the frozen node, which sends nothing.
+        // Use a long keepalive, so that the member stays connected to the frozen node although that node sends nothing.
         keepalive: TIMEOUT,
         ..ClientOptions::default()
     };

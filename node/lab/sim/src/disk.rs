@@ -106,9 +106,10 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node is allowed to continue after a failed disk operation on `path`. This is true only for
-/// summaries, locators, the small files beside the log (`lamport`, `peers`, `identity`), and the data folder that
-/// contains them. The node always replaces these files whole, so it can retry a failed write later.
+/// Returns whether a node is allowed to continue after a failed disk operation on `path`.
+///
+/// It is for files that it always replaces whole, because it can retry those writes later: `.sum` and `.locator` files,
+/// `lamport`, `peers` and `identity`. It is also allowed for the data folder itself.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());

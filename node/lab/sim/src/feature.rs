@@ -1,4 +1,4 @@
-//! The features of jobs, and the table of their pairs. `--pairs` tests the two features of each pair together on one
+//! Lists the features that a job can use, and all pairs of them. For each pair, `--pairs` tests both features on one
 //! job.
 
 use crate::dice::Dice;
@@ -47,7 +47,7 @@ impl Feature {
         matches!(self, Self::Order | Self::HeldKeys)
     }
 
-    /// Returns whether only a running handler can begin the feature.
+    /// Returns whether the feature can be used only from inside a job's running handler.
     pub(crate) fn needs_handler(self) -> bool {
         matches!(
             self,
@@ -56,8 +56,8 @@ impl Feature {
     }
 }
 
-/// Returns the pairs that `seed` tests. Each pair is reversed at random, unless that would put `FullDisk` or `Cancel`
-/// first. No other feature could begin after those two.
+/// Returns the pairs of features that `seed` tests, each in random order. `FullDisk` and `Cancel` are never moved to
+/// the front, because no other feature could begin after them.
 pub(crate) fn pairs_of(seed: u64) -> Vec<Pair> {
     let (dice, all) = (Dice::new(seed, "pairs", 0), Feature::ALL);
     let table = (0..all.len()).flat_map(|second| (0..second).map(move |first| [all[first], all[second]]));

@@ -144,7 +144,8 @@ impl Restorer<'_> {
         };
         let batches = self.backup.batches(token, begun)?;
         let count = batches.len();
-        // Often pick a moment among the last batches, because they contain the joins and the groups.
+        // Often pick a moment among the last batches, because those restore the consumer groups and the links between
+        // parent and child jobs.
         let moment = || count - 1 - dice.index(dice.pick(&[count, count.min(8)]));
         let (sent, unsent) = batches.split_at(if ending == RestoreEnd::Complete {
             count
@@ -188,8 +189,8 @@ impl Restorer<'_> {
                 return Err(format!("an abandoned restore goes on as {standing:?}"));
             }
         }
-        // While the disks are full, check only a majority of the nodes. Only a majority uses its disk reserve to store
-        // the deletion, so the remaining nodes might not have applied it yet.
+        // While the disks are full, expect the deletion on only a majority of the nodes. Just a majority uses its
+        // reserved disk space to store the deletion, so the others might not have applied it yet.
         let nodes = self.cluster.hosts.len();
         if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;

@@ -199,8 +199,8 @@ fn check_bounds_were_correct(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let peers = || clocks.iter().flat_map(|clock| &clock.peers);
     let checked: u64 = peers().map(|peer| peer.truth_checked).sum();
     let inside: u64 = peers().map(|peer| peer.truth_inside).sum();
-    // A node can check its error bounds only if it detects that it shares a machine with another node. If no node has
-    // checked its bounds, leave the figure out.
+    // A node can verify its error bounds only against a node that it knows to be on the same machine. If no node could
+    // do that, do not report this figure.
     if checked == 0 {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use super::{
     record_line::{RECORD_VERB, is_false},
 };
 
-/// A record with its key and its time to live. It dereferences to the other fields.
+/// A record with its key and its time to live. Its other fields are in `RecordLine`, to which this type dereferences.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(
@@ -27,7 +27,8 @@ pub struct RecordDetails {
     /// Whether the record is a tombstone: its key has no value from now on.
     #[serde(default, skip_serializing_if = "is_false")]
     pub ends_key: bool,
-    /// Whether a NATS client has sent headers that `headers` lacks: repeated names, or those beyond the limits of a record.
+    /// Whether `headers` is incomplete. That happens if a NATS client repeated a header name, or sent more headers than
+    /// a record can hold.
     #[serde(default, skip_serializing_if = "is_false")]
     pub more_headers: bool,
     /// With `more_headers`, all headers as the NATS client sent them.
@@ -40,7 +41,7 @@ pub struct RecordDetails {
     /// format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
-    /// The group's acknowledgement timeout. It comes with the receipt.
+    /// The group's acknowledgement timeout. Sent together with `receipt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ack_timeout_ms: Option<u64>,
     /// How long the job waits for its next attempt after a nack that names no delay. Missing if the group has no

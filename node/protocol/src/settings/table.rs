@@ -6,8 +6,8 @@
 
 use super::{Field, TAGGED_FORMAT};
 
-/// Declares a struct with all settings and a struct for changes to them. With `answer`, also declares an answer struct
-/// with additional fields.
+/// Declares a struct with all settings and a struct for changes to them. If the call has an `answer` clause, also
+/// declares a struct for replies, with additional fields.
 macro_rules! settings {
     ($rows:tt $(#[$of_all:meta])* all $all:ident; $(#[$of_changes:meta])* changes $changes:ident;) => {
         settings!(@types $rows [$(#[$of_all])*] $all [$(#[$of_changes])*] $changes);
@@ -132,8 +132,10 @@ macro_rules! settings {
 
 pub(super) use settings;
 
-/// Returns the highest of `newest` and the `since` formats in `fields[older..]`. Compilation fails unless each of those
-/// rows has a tag equal to its index, and a `since` of at least `TAGGED_FORMAT`.
+/// Returns the newest log format that the settings in `fields[older..]` need, but at least `newest`.
+///
+/// Also checks these settings at compile time: each tag must equal the setting's index, and each `since` must be at
+/// least `TAGGED_FORMAT`.
 pub(super) const fn newest_format(fields: &[Field], older: usize, mut newest: u32) -> u32 {
     let mut at = older;
     while at < fields.len() {

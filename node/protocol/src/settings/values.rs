@@ -32,7 +32,7 @@ impl Share {
     }
 }
 
-/// Rounds to the nearest valid share.
+/// Clamps the number to between 0 and 1, and rounds it to thousandths.
 impl From<f64> for Share {
     #[expect(
         clippy::cast_possible_truncation,
@@ -107,7 +107,7 @@ pub enum Retention {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Order {
-    /// Any records may be pending together.
+    /// No order is enforced: any records can be in progress at the same time.
     #[default]
     None,
     /// At most one record of a key is pending, and the records of a key are delivered in their order.

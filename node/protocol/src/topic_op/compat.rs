@@ -7,7 +7,8 @@ use serde_json::json;
 use super::{Discard, TopicAction};
 use crate::settings::{TopicPolicy, Values};
 
-/// The first seven settings of a topic; [`TopicPolicy`] has all. The default keeps all records for ever.
+/// The seven original settings of a topic. [`TopicPolicy`] also has those that were added later. The default keeps all
+/// records for ever.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -1,4 +1,7 @@
-/** An in-memory step store for jobs from `makeJob`. The test supplies the outcomes of the job's waits and joins. */
+/**
+ * Stores steps in memory, for test jobs from `makeJob`. The test supplies the outcome of each `job.wait` and
+ * `job.join`.
+ */
 
 import { type Part, USUAL_MESSAGE_BYTES } from "./batch.js";
 import { types } from "./builtins.js";

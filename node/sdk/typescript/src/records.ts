@@ -19,16 +19,19 @@ export interface JobProgress {
   text: string | null;
 }
 
-/** The number of a join's children in each state. `open` counts the children that have not ended. */
+/** How many of the child jobs of a `job.join` are in each state. `open` counts those that have not ended. */
 export type ChildCounts = Record<"total" | "open" | "done" | "dead" | "cancelled" | "lost", number>;
 
-/** A step, a wait or a join. Times are milliseconds since the Unix epoch. */
+/**
+ * A step of a job, a wait for a signal, or a wait for child jobs (a join). Times are milliseconds since the Unix
+ * epoch.
+ */
 export interface JobStep {
   name: string;
   kind: "step" | "wait" | "join";
   /**
-   * "open" means that the handler has reached this wait or join, but has not continued past it. "early" means that
-   * a signal arrived before the handler began to wait for it.
+   * "open" means that the handler has reached this `job.wait` or `job.join`, but has not continued past it. "early"
+   * means that a signal arrived before the handler began to wait for it.
    */
   state: "done" | "timed_out" | "open" | "early";
   startedMs: number;
@@ -85,7 +88,7 @@ interface JobFacts {
   dueMs?: number;
   endedMs?: number;
   progress?: JobProgress;
-  /** The wait or join that a sleeping job is waiting on. */
+  /** The call of `job.wait` or `job.join` in which the job is sleeping. */
   sleepsIn?: JobStep;
 }
 
@@ -105,7 +108,10 @@ export interface JobRecord<Result = unknown> extends JobFacts {
   result: Result | null;
   /** The job's steps without their values. `handle.steps()` also returns the values. */
   steps: JobStep[];
-  /** If this job is a child of a join: the parent job, the join's name, and this job's position in the join. */
+  /**
+   * Set if a parent job started this job with `job.join`: the parent, the name of that join, and this job's
+   * position among its children.
+   */
   parent?: { queue: string; id: string; join: string; position: number };
   /** Why a job with steps makes no progress, for example because the queue of its children has no worker. */
   heldUp?: string;
@@ -116,7 +122,10 @@ export interface JobFilter {
   state?: JobStatus;
   name?: string;
   key?: string | number;
-  /** Matches jobs with exactly this unique name. Dead and ended jobs match only if `state` selects them. */
+  /**
+   * Matches jobs whose `unique` name is exactly this. Dead and ended jobs match only if you also ask for their
+   * `state`.
+   */
   unique?: string | number;
   /** The job's id, name, key, data, result or an error contains this text. */
   find?: string;
@@ -158,7 +167,7 @@ export type StepFields = Pick<JobStep, "state" | "children"> & Pick<JobFields, "
 /** @internal */
 export type ListedStep = StepFields & Pick<JobStep, "name" | "kind">;
 
-/** @internal Identifies a job. Its serial and its offset are valid only in `cluster`. */
+/** @internal Identifies a job. Its serial number and its offset are valid only in the cluster with the id `cluster`. */
 export interface JobRef {
   queue: string;
   id: string;
@@ -168,12 +177,13 @@ export interface JobRef {
 }
 
 /**
- * @internal Returns the command arguments that identify a job: its queue, its id, and `--serial`. The serial is
- * left out unless the job belongs to the cluster `current`.
+ * @internal Returns the command arguments that identify a job: its queue, its id, and its serial number
+ * (`--serial`). A serial number is valid in one cluster only, so it is included only if the job belongs to the
+ * cluster `current`.
  */
 export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
-  // A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is twice
-  // the offset.
+  // A job handle from before log format 5 has an offset but no serial number. For a job without a delay, the serial
+  // number is twice the offset.
   const known = serial ?? (offset && 2 * offset);
   return `${queue} ${beforeId}${id}${known && cluster === current ? ` --serial ${known}` : ""}`;
 }

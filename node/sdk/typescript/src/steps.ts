@@ -1,6 +1,6 @@
 /**
- * Coordinates the steps, waits and joins of one run of a handler. It skips those that an earlier run has stored,
- * and decides when the job can sleep.
+ * Coordinates a handler's calls of `step`, `wait` (for a signal) and `join` (for child jobs) during one run. It
+ * skips the calls that an earlier run has stored, and decides when the job can sleep.
  *
  * Sleeping invalidates the job's receipt, so a step that was still running could not be stored. Therefore a job
  * sleeps only while no step runs, and no step begins while a request to sleep is in flight.
@@ -27,8 +27,8 @@ const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
 
 /**
- * The children of a join that are sent in one request. The request with the last children can put the job to sleep,
- * unless `isDetached` is set.
+ * The child jobs of a `job.join` that are sent in one request. The request with the last children can put the
+ * parent to sleep, unless `isDetached` is set.
  */
 export interface Piece {
   from: number;
@@ -48,8 +48,8 @@ export interface StepStore {
    */
   readonly failingMs: number;
   /**
-   * The error that ended the run. It is set when a step, a wait or a join first throws it. It decides the attempt's
-   * outcome, even if the handler catches it.
+   * The error that ended the run, set when `job.step`, `job.wait` or `job.join` first throws it. This error decides
+   * the attempt's outcome, even if the handler catches it.
    */
   readonly over: Error | undefined;
   /** Throws if the run must not begin another step. */
@@ -60,7 +60,10 @@ export interface StepStore {
   /** Stores a step. If the step was already stored, returns that earlier step. */
   save(name: string, value: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined>;
   wait(name: string, timeoutMs: number | undefined): Promise<StepFields>;
-  /** Adds the children in `piece` to the join `name`. Returns whether the join's list of children is complete. */
+  /**
+   * Adds the child jobs in `piece` to those that the `job.join` called `name` waits for. Returns whether its list
+   * of children is now complete.
+   */
   list(name: string, piece: Piece): Promise<boolean>;
   children(name: string): ReadChildren;
   report(progress: JobProgress): void;
@@ -79,33 +82,38 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #pending = new Set<Promise<unknown>>();
   readonly #failures = new Map<string, { call: Watched<unknown>; error: unknown }>();
   /**
-   * The running steps, and the joins that are still listing their children. The job cannot sleep until this set is
-   * empty.
+   * The running steps, and the `job.join` calls that are still listing their child jobs. The job cannot sleep until
+   * this set is empty.
    */
   readonly #working = new Set<Promise<unknown>>();
-  /** The wait or join request in flight that can put the job to sleep. No step begins until it has been answered. */
+  /**
+   * The unanswered request, from `job.wait` or `job.join`, that can put the job to sleep. No step begins until it
+   * has been answered.
+   */
   #deciding: Promise<unknown> | undefined;
   readonly #handlerFailed = new Latch();
   /**
-   * The calls that have failed while another call was running. Their errors may still be propagating out of the
-   * handler.
+   * The calls of `step`, `wait` or `join` that failed while another one was running. Their errors may be about to
+   * make the handler fail.
    */
   readonly #failing = new Set<string>();
   /** The steps that have failed. They are not stored, so their functions will run again in the handler's next run. */
   readonly #failed = new Set<string>();
   /** The steps whose messages or values were refused. */
   readonly #refused = new Map<string, Scope>();
-  /** The scopes of the steps and joins that are currently running the user's code. */
+  /**
+   * One scope for each step that is running the user's code right now. A `job.join` (a wait for child jobs) also
+   * has one while the user's code lists its children.
+   */
   readonly #open = new Set<Scope>();
   /**
-   * Maps a step or a join to the topic of a stray message. A message is stray if it was enqueued while the step or
-   * join was running, but outside its async context. It is then stored with the job's finish instead of the step or
-   * join.
+   * For a step or a `job.join`, the topic of a stray message: one that was enqueued while it ran, but outside its
+   * async context. Such a message is stored only when the whole job finishes.
    */
   readonly #strays = new Map<Scope, string>();
   /**
-   * The joins that an earlier retry of this job has not rerun yet. If the job fails because of one of these joins,
-   * the cluster runs that join's failed children again, and the job does not become dead.
+   * The names of the `job.join` calls whose failed children have not run again since this job was retried. If the
+   * job fails because of one of these calls, it does not become dead. Instead, the cluster reruns those children.
    */
   readonly dueRetries = new Set<string | undefined>();
   /** The number of calls that the handler has made after the run was over. */
@@ -113,23 +121,28 @@ export class Steps<Store extends StepStore = StepStore> {
 
   constructor(readonly store: Store) {}
 
-  /** The batch of the step or join that the calling code runs inside, if any. */
+  /**
+   * The batch that collects the messages of the current step or `job.join`. `undefined` if the calling code runs
+   * inside neither.
+   */
   get batch(): Batch | undefined {
     return stepFor(this.store)?.batch ?? runningScope(this.store)?.listed;
   }
 
   /**
-   * The name of a step that would run again in another attempt because its messages or its value were refused. The
-   * refusal decides the attempt's outcome, even if the handler wraps it in another error.
+   * The name of a step whose messages or value the cluster refused, and which another attempt would run again. The
+   * refusal decides this attempt's outcome, even if the handler wraps it in another error.
    */
   get refused(): string | undefined {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
   /**
-   * Records a message that was added to the job's finish while steps or joins were running. A callback can lose its
-   * step's async context. So a message from a callback goes into `Scope.loose`, and the step adopts it later. Any
-   * other message is only recorded for `warnOfStrays`.
+   * Notes a message that was enqueued while a step or a `job.join` was running, but outside its async context.
+   * `finish` is the batch that is stored when the job ends, where the message has gone.
+   *
+   * A message from a callback probably just lost its step's context. It is put into `Scope.loose`, and the step
+   * takes it over later. Other messages are only noted for `warnOfStrays`.
    */
   noteStray(part: Part, finish: Batch): void {
     for (const scope of this.#open) {
@@ -139,8 +152,11 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Warns of lost stray messages. Call it when a run ends without finishing the job, which drops its stray
-   * messages. They are lost if later runs skip the step or join that added them.
+   * Warns of messages that are lost because they were enqueued during a step or a `job.join`, but outside its async
+   * context.
+   *
+   * Call it when a run ends without finishing the job, which drops these messages. If later runs skip that step or
+   * join, nothing enqueues them again.
    */
   warnOfStrays(): void {
     const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
@@ -257,11 +273,11 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Makes `call`, a wait or a join, reject if a step awaits it. Otherwise the two would deadlock, because the job
-   * sleeps only after all running steps have ended.
+   * Makes `call` (a `job.wait` or `job.join`) reject if it is awaited inside a step. That would deadlock: `call`
+   * needs the job to sleep, and the job sleeps only after all running steps have ended.
    */
   #outsideSteps<T>(title: string, call: Watched<T>): Promise<T> {
-    // Inside a step, `#call` has refused the call already.
+    // If this call was made inside a step, `#call` has already rejected it, so there is nothing to guard.
     if (runningScope(this.store)) return call;
     call.refusal = () => {
       const inside = runningScope(this.store)?.name;
@@ -275,8 +291,8 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Sends a join's children in pieces. Returns the last piece unsent, because sending it can put the job to sleep.
-   * Returns `undefined` if the list of children is already complete.
+   * Sends the child jobs of a `job.join` in pieces. The last piece is normally returned unsent, because sending it
+   * can put the job to sleep. Returns `undefined` if the stored list of children is already complete.
    */
   async #list(scope: Scope, source: ChildSource, isDetached: boolean): Promise<Piece | undefined> {
     let from = 0;
@@ -285,9 +301,11 @@ export class Steps<Store extends StepStore = StepStore> {
       if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
-      // Normally, return the last piece unsent, so that the caller sends it together with the request to sleep. But if
-      // another step, wait or join is pending, send the piece now. Another wait or join could put the job to sleep
-      // first, and the children in this piece must run during that sleep.
+      // Normally the last piece of the list of children is returned unsent, and the caller sends it with its request to
+      // sleep.
+      //
+      // If the handler has another step, wait or join pending, send the piece now instead. A wait or join could put the
+      // job to sleep first, and these children must run during that sleep.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
@@ -384,8 +402,8 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Waits until no step is running and no join is listing its children. Then calls `request`, which can put the job
-   * to sleep.
+   * Calls `request`, which can put the job to sleep. First waits for all running steps to end, and for every
+   * `job.join` to finish listing its child jobs.
    */
   async #maySleep<T>(name: string, request: () => Promise<T>): Promise<T> {
     // Warn if the running steps are slow to end. A step that awaits this call indirectly, through another promise,

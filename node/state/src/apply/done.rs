@@ -1,8 +1,9 @@
 //! Declares queues, and deletes finished records from topics with `retention: done`.
 //!
-//! A record is deleted when three conditions hold: a group has ended it, no other consumer needs it, and `keep_done`
-//! has passed. If all three hold after a worker's answer, the same entry deletes the record. Otherwise the record is
-//! marked as ended. Each topic has a *cursor* that visits such records once they are old enough (`topic/ends.rs`).
+//! A record is deleted when three conditions hold: a group has finished it, no other consumer needs it, and `keep_done`
+//! has passed. If all three hold when a worker's answer is applied, the record is deleted at once. Otherwise it is
+//! marked as *ended*. Each topic has a *cursor*, a background scan that checks these records again once they are old
+//! enough (`topic/ends.rs`).
 
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// The description that marks a topic as a queue's dead-letter topic. A dead letter counts as ended only after it was
-/// redriven or dropped.
+/// A topic with this description is a queue's dead-letter topic. There, a record counts as finished only after it was
+/// sent back to the queue (redriven) or dropped.
 const DEAD_LETTER_DESCRIPTION: &str = "keeps dead letters until they are redriven or dropped";
 /// Maximum number of records that one change of a topic deletes.
 const MAX_DELETIONS_PER_CHANGE: usize = 64;
@@ -68,9 +69,10 @@ impl State {
         self.consumers.declare(origin, key.clone(), &changes.group, env)
     }
 
-    /// Declares a queue on behalf of a program, and stores the applied values in the queue's register. When the program
-    /// restarts and declares the queue again, the new declaration is compared with the stored values. So an unchanged
-    /// declaration does not undo an operator's changes.
+    /// Declares a queue for a program, without undoing an operator's changes.
+    ///
+    /// The values that the program has declared are stored with the queue. When the program restarts and declares the
+    /// queue again, they show which values it has really changed.
     pub(super) fn declare_queue_for_program(
         &mut self,
         origin: Origin,
@@ -95,8 +97,8 @@ impl State {
         outcome
     }
 
-    /// Starts or stops tracking ended records after a topic's settings have changed. `deleted_done` says whether the topic
-    /// had `retention: done` before.
+    /// Starts or stops tracking which records consumers have finished, after a topic's settings have changed.
+    /// `deleted_done` says whether the topic had `retention: done` before the change.
     pub(super) fn update_done_tracking(&mut self, name: &Arc<str>, deleted_done: bool) {
         if !self.topics.get(name).is_some_and(Topic::deletes_done) {
             if deleted_done {
@@ -144,8 +146,8 @@ impl State {
         is_new
     }
 
-    /// Deletes the records that consumers finished processing during the current log entry, or marks those records for
-    /// later deletion.
+    /// Handles the records that consumers finished while the current log entry was applied. Each is either deleted now
+    /// or marked for later deletion.
     pub(crate) fn delete_or_mark_ended(&mut self) {
         self.sync_job_cards();
         let mut work = WorkBudget(4 * work_per_entry().0);
@@ -192,8 +194,8 @@ impl State {
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
     }
 
-    /// Returns whether an ended record has been kept for the topic's `keep_done` period. For a job with a card, that
-    /// period starts when the job ended.
+    /// Returns whether a finished record has been kept for the topic's `keep_done` period. If the record is a job whose
+    /// end time is known, the period starts at that time.
     fn is_past_keep_done(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
         topic.is_past_keep_done(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
     }
@@ -217,8 +219,8 @@ impl State {
         }
     }
 
-    /// Records an early deletion if the record at `offset` belongs to a job that ended less than `keep_done` ago, so
-    /// that `wiber queues` can report it. Call this before deleting the record.
+    /// Call this before deleting the record at `offset`. If its job ended less than `keep_done` ago, notes that the job
+    /// was removed early, so that `wiber queues` can report it.
     fn record_if_deleted_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics
@@ -232,9 +234,10 @@ impl State {
         }
     }
 
-    /// Deletes each record in `offsets` that has ended, is old enough, and is no longer needed by any consumer. `by` is
-    /// the consumer that has just stopped needing the records. If `ends` is true, all of the records are treated as
-    /// ended.
+    /// Deletes each record in `offsets` that is finished, is old enough, and is no longer needed by any consumer.
+    ///
+    /// `ends` says that all of these records have just been finished. `by` is the consumer that has just stopped
+    /// needing them.
     fn delete_if_done(
         &mut self,
         name: &Arc<str>,
@@ -248,8 +251,8 @@ impl State {
         let lead_ms = topic.clock_lead_ms(self.streams.time.downtime_ms);
         let is_ended =
             |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
-        // Build `(offset, verdict)` pairs, where the verdict says whether the record can be deleted now. The verdict is
-        // `None` if the record is too young or `work` is used up. The topic's cursor then checks the record later.
+        // Decide for each ended record whether it can be deleted now. The decision is `None` if the record is too young
+        // or the budget `work` is used up. The topic's background scan then checks the record later.
         let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
             let decides = work.0 > 0 && self.is_past_keep_done(name, topic, offset, lead_ms);
             (
@@ -277,16 +280,16 @@ impl State {
         });
     }
 
-    /// Returns whether `incoming` more records would bring the cluster to 90% of its limit of tracked records. A
-    /// tracked record has its own row in a topic's table. From 90% on, done records are deleted early, to leave room
-    /// for new keyed records.
+    /// Returns whether `incoming` more records would bring the cluster to 90% of its limit on tracked records, which
+    /// are those that it indexes one by one. From 90% on, finished records are deleted early, to leave room for new
+    /// records with keys.
     pub(crate) fn is_near_tracking_limit(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
     }
 
-    /// Advances the topics' cursors, and deletes the ended records whose `keep_done` has passed. `incoming` is the
-    /// number of records in the current entry.
+    /// Deletes the records that consumers have finished, once their `keep_done` time has passed. Each topic continues
+    /// where its last scan stopped. `incoming` is the number of records in the current log entry.
     pub(super) fn remove_old_done(&mut self, incoming: usize) {
         let mut work = work_per_entry();
         while let Some((due_ms, name)) = self.topics.next_done().filter(|_| work.0 > 0) {
@@ -330,11 +333,11 @@ impl State {
         }
     }
 
-    /// Scans a topic that has just been set to `retention: done`, to find the records that ended before that change.
-    /// The scan resumes at the offset `next`. Returns false if the budget `work` runs out.
+    /// Finds the records that were already finished when their topic was set to `retention: done`. The scan resumes at
+    /// the offset `next`. Returns false if the budget `work` runs out.
     ///
-    /// For a dead-letter topic, `owner` is the consumer that produced the dead letters. A dead letter counts as ended
-    /// if it was redriven or dropped.
+    /// For a dead-letter topic, `owner` is the consumer that produced the dead letters. A dead letter counts as
+    /// finished if it was redriven or dropped.
     pub(super) fn find_ended(
         &mut self,
         name: &Arc<str>,

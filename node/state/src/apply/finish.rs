@@ -1,8 +1,9 @@
-//! Applies a *finish*: an acknowledgement and the job's results as one atomic batch. The batch takes effect only if its
-//! receipt belongs to the job's latest delivery. So a job that runs twice does not publish its results twice.
+//! Applies a job's acknowledgement and the messages that the job publishes as one atomic batch, called a *finish*. The
+//! batch takes effect only if its receipt belongs to the job's latest delivery. So a job that runs twice does not
+//! publish its messages twice.
 //!
-//! The dedup window stores the outcome of each message of a finish, keyed by the receipt. If the worker resends the
-//! finish, it receives the original offsets.
+//! If the worker resends the batch, it receives the original offsets. For this, the dedup window stores each message's
+//! outcome under the receipt.
 
 use wiber_protocol::{
     jobs::RESULTS_PREFIX,
@@ -14,8 +15,8 @@ use wiber_protocol::{
 use super::admission::SendingJob;
 use crate::{Command, Key, State, ids::content_hash};
 
-/// The dedup window's scope for the messages of finishes. A separate scope keeps their ids from colliding with ordinary
-/// message ids.
+/// The dedup scope for messages that are published atomically with a job's acknowledgement. They have their own scope
+/// so that their ids cannot collide with ordinary message ids.
 const FINISH_DEDUP_SCOPE: u64 = u64::MAX - 1;
 
 /// An atomic batch that begins with an acknowledgement.
@@ -41,8 +42,8 @@ impl<'a> Finish<'a> {
         })
     }
 
-    /// Returns a synthetic record that represents `messages[at]` in the dedup window. Its id consists of the group, the
-    /// receipt and `at`.
+    /// Returns a made-up record under which the dedup window remembers `messages[at]`. Its id consists of the group,
+    /// the receipt and `at`.
     fn dedup_record(&self, at: usize) -> Record {
         let (
             message,
@@ -70,8 +71,8 @@ impl<'a> Finish<'a> {
 }
 
 impl State {
-    /// Checks whether a finish may be applied, and returns `None` if so. For a refused or repeated finish, returns the
-    /// outcome of each of its records.
+    /// Checks whether a job's acknowledgement and its messages can be applied, and returns `None` if so. If the batch
+    /// is refused, or was applied before, returns the outcome of each of its records.
     pub(super) fn finish_refusal(&mut self, finish: &Finish<'_>) -> Option<Vec<PublishOutcome>> {
         let count = finish.messages.len();
         let refused = || vec![PublishOutcome::BatchRefused; count];
@@ -115,7 +116,8 @@ impl State {
     }
 
     /// Returns whether `message` is a job result in the form that older libraries use: a message to the topic
-    /// `results.<queue>` (see `jobs/notes.rs`). A finish succeeds even if there is no room to store this message.
+    /// `results.<queue>` (see `jobs/notes.rs`). The job is acknowledged even if there is no room to store such a
+    /// result.
     fn is_legacy_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)
@@ -137,15 +139,15 @@ impl State {
         if !self.is_legacy_result(finish, message) {
             return self.accept_message(origin, message);
         }
-        // If the result is dropped, report it as `Delayed`. Older libraries treat any refusal as a failure of the whole
-        // finish, so the outcome must be a success. `Delayed` is the only success without an offset that they
+        // If the result cannot be stored, still report a success: older libraries treat any refusal as a failure of the
+        // whole batch, including the job's acknowledgement. Use `Delayed`, the only success without an offset that they
         // understand.
         self.store_legacy_result(&finish.key.topic, finish.receipt.offset, message)
             .unwrap_or(PublishOutcome::Delayed)
     }
 
-    /// Stores the `outcomes` of a finish's messages in the dedup window, so that a resent finish gets the same
-    /// outcomes.
+    /// Remembers the `outcomes` of the messages that came with a job's acknowledgement. If the worker resends the
+    /// batch, the dedup window then gives it the same outcomes.
     pub(super) fn remember_finish_outcomes(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
         for (at, outcome) in outcomes.iter().enumerate() {
             if matches!(outcome, PublishOutcome::Delayed | PublishOutcome::Job(_)) {

@@ -1,4 +1,4 @@
-//! The types in which index segments and snapshots store the cards and registers of jobs.
+//! The types in which the state of jobs and their queues is saved, in index segments and in snapshots.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::journal::{Changes, Journaled};
 
-/// The changes of one index segment.
+/// The changes to the job state that are saved with one index segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobChanges {
     pub(super) registers: Changes<u64, Register>,

@@ -1,7 +1,9 @@
-//! Looks up the jobs of a queue. A lookup combines the job's card with the state of the queue's group and topic.
+//! Looks up the jobs of a queue. A lookup combines what is stored about the job itself (its *card*) with the state of
+//! the queue's consumer group and topic.
 //!
 //! The data, results and errors of jobs are in the log, not in the state. So a lookup returns a [`JobView`], which says
-//! where to read them. A *released result* is a result that is stored in the topic `results.<queue>` instead of a note.
+//! where to read them. A *released result* is one that is stored the way earlier releases do it: as a message in the
+//! topic `results.<queue>`.
 
 mod overview;
 mod search;
@@ -38,13 +40,13 @@ pub struct JobView {
     pub details: JobRecord,
     pub data: Option<JobData>,
     pub result: StoredResult,
-    /// One item for each attempt in `details`: the offset of the note that stores the attempt's error.
+    /// For each attempt in `details`, the offset of the record that stores its error text, if there is one.
     pub errors: Vec<Option<u64>>,
     /// The reason for the last attempt's failure, in the form of [`ListedJob::reason`]. For a dead job, the caller must
     /// read the reason from the dead letter at `letter` instead.
     pub reason: Option<String>,
-    /// The offset of the job's dead letter. Set only if no note stores the last attempt's error. The caller can then
-    /// look in the letter for the end of that error text.
+    /// The offset of the job's dead letter, from which the caller can read the end of the last attempt's error text.
+    /// `None` if that error is stored in a record of its own (see `errors`).
     pub letter: Option<u64>,
     pub due: Option<DueTime>,
     /// How long the job was delayed before it received its offset.
@@ -70,8 +72,8 @@ pub enum JobData {
 }
 
 impl State {
-    /// Returns the number of ended jobs plus the results in `results.<queue>` topics. [`Self::max_ended_jobs`] limits
-    /// this sum.
+    /// Returns the count that [`Self::max_ended_jobs`] limits: the ended jobs that are still kept, plus the results
+    /// stored in `results.<queue>` topics.
     pub fn ended_job_count(&self) -> u64 {
         self.jobs.cards.finished_count() + self.topics.totals().results
     }
@@ -83,8 +85,8 @@ impl State {
         (self.clock_ms < at_ms + EARLY_REMOVAL_NOTICE_MS).then_some(kept_ms)
     }
 
-    /// Returns the offset where the queue began to keep cards. Older jobs have no cards, so the state cannot find them
-    /// by id. Returns `None` if no older job remains.
+    /// Returns the offset from which the queue stores a state (a card) for each job. Jobs below this offset cannot be
+    /// looked up by id. Returns `None` if no such job remains.
     pub fn first_offset_with_cards(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.register_number(queue)?);
         self.older_job_below(register, u64::MAX)
@@ -94,17 +96,18 @@ impl State {
     /// Finds a job by its id or serial. `now_ms` is the node's estimate of the replicated clock.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // Also search `results.<queue>` by id, because a result can be there although no card points to it. This
-        // happens if the result was stored before the queue began to keep cards, or was stored separately from the
-        // job's acknowledgement.
+        // The job's stored state may not know about its result, so also search `results.<queue>` by id. This finds a
+        // result that was stored separately from the job's acknowledgement, or before the queue began to track each
+        // job's state.
         let since_ms = match &known {
             Some(view) if view.details.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // The request names a serial that the state cannot find. Do not fall back to a search by id, which could
-            // find the result of another job with the same id. The exception is a serial from before the queue began to
-            // keep cards. That job has no card, so it can be found only by id.
+            // The request asks for one specific job by its serial number, and that job is unknown. Do not search by id
+            // instead: that could find the result of another job with the same id.
+            //
+            // A job from before the queue began to track each job's state is the exception. It can be found only by id.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.register_number(queue).is_none_or(|number| {
                     Slot::from_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -143,13 +146,13 @@ impl State {
         if view.details.id.is_empty() {
             view.details.id.clone_from(&job.id);
         }
-        // If the request has both a serial and an id, both must match. The serial alone could name a different job.
-        // After a restore from a backup, new jobs reuse the serials of the jobs that the backup did not contain.
+        // If the request has both a serial number and an id, both must match. The number alone could name a different
+        // job: after a restore from a backup, new jobs reuse the numbers of jobs that the backup did not contain.
         (job.serial.is_none() || job.id.is_empty() || view.details.id == job.id).then_some(view)
     }
 
-    /// Finds a job by its serial. A job that was delayed has two serials, and both work: the serial from its enqueue,
-    /// and the serial computed from the offset that it received later.
+    /// Finds a job by its serial number. A job that was delayed has two such numbers, and both work: one given when it
+    /// was enqueued, and one computed from the offset that it received after the delay.
     pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
         let number = self.jobs.register_number(queue)?;
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
@@ -157,8 +160,8 @@ impl State {
         let standing = self
             .job_status_and_listing(number, slot, card.as_ref(), now_ms)
             .or_else(|| {
-                // For a job without a card, ask the group. The group remembers some of the jobs that ended before the queue
-                // began to keep cards.
+                // The job may have ended before the queue began to store a state (a card) for each job. The consumer
+                // group still remembers some of those jobs, so ask it.
                 let offset = slot
                     .offset()
                     .filter(|offset| card.is_none() && *offset < register.first_offset)?;
@@ -196,8 +199,8 @@ impl State {
         )
     }
 
-    /// Returns the serial of the newest job with this id. If the enqueue with this id was dropped as a duplicate,
-    /// returns the serial of the job that was kept instead.
+    /// Returns the serial number of the newest job with this id. If an enqueue with this id was dropped as a duplicate
+    /// of another job, returns that job's number.
     fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
         let queue = &self.jobs.register(number).queue;
         let sought = Record {
@@ -223,13 +226,14 @@ impl State {
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
-    /// Returns the namespace for the queue's aliases in the dedup window. An *alias* is stored when an enqueue is
-    /// dropped as a duplicate. It maps the dropped id to the serial of the job that was kept.
+    /// Returns the scope under which the dedup window stores the queue's *aliases*. An alias is stored when an enqueue
+    /// is dropped as a duplicate of another job. It maps the dropped id to that job's serial number.
     pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
 
-    /// Returns the group's listing of the job at `offset`. Returns `None` unless the job is pending or in the backlog.
+    /// Returns the job at `offset` as its consumer group describes it. Returns `None` unless the job is delivered and
+    /// unanswered, or is still waiting in the backlog.
     pub(crate) fn open_job(&self, number: u64, offset: u64, now_ms: u64) -> Option<ListedJob> {
         let key = Key::queue(self.jobs.register(number).queue.clone());
         self.consumers
@@ -237,11 +241,10 @@ impl State {
             .open_job(&key, &self.topics, offset, now_ms)
     }
 
-    /// Returns `(status, listing)` for a job. The listing comes from the group, and exists only for a pending or
-    /// waiting job.
+    /// Returns a job's status. For a pending or waiting job, also returns the consumer group's description of it.
     ///
-    /// If the card disagrees with the group or the topics, the group and the topics win. The card can be outdated,
-    /// because cards are updated only gradually after a large deletion.
+    /// `card`, the job's stored state, can be out of date, because it is updated only gradually after a large deletion.
+    /// So if it disagrees with the group or the topics, they win.
     pub(crate) fn job_status_and_listing(
         &self,
         number: u64,
@@ -277,8 +280,8 @@ impl State {
                 fate(&register.dead_topic, card.letter.unwrap_or(0))
             }
             Some(state) => state,
-            // The job is stored, but neither open nor ended: the group was moved past it, or the group's filter skips
-            // it. Report it as cancelled.
+            // The job's record is stored, but the job has not ended and the group will not deliver it. Either the group
+            // was moved past it, or the group's filter skips it. Report it as cancelled.
             None if self.is_stored(&register.queue, offset) => JobState::Cancelled,
             None => fate(&register.queue, offset),
         };
@@ -291,9 +294,10 @@ impl State {
             .is_some_and(|topic| topic.record_size(offset).is_some())
     }
 
-    /// Returns the offset of a job's dead letter, if the letter is still stored. `of_card` is the letter's offset
-    /// according to the card. If `of_card` is `None`, looks the offset up in the group, because a job can die before it
-    /// has a card.
+    /// Returns the offset of a job's dead letter, if the letter is still stored.
+    ///
+    /// `of_card` is that offset according to the job's stored state. If it is `None`, the consumer group is asked,
+    /// because a job can die before its state is stored.
     pub(crate) fn dead_letter_offset(
         &self,
         register: &Register,
@@ -435,7 +439,7 @@ impl State {
     }
 
     /// Returns the highest offset below `end` that could hold an *older* job: one that was enqueued before the queue
-    /// began to keep cards.
+    /// began to store a state for each job.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self
@@ -449,7 +453,7 @@ impl State {
         )
     }
 
-    /// Like [`crate::Consumer::list_jobs`]. For a queue, the list also has all ended jobs that have cards.
+    /// Like [`crate::Consumer::list_jobs`]. For a queue, also lists every ended job whose state is still stored.
     pub fn list_jobs(
         &self,
         key: &Key,

@@ -116,8 +116,8 @@ impl Streams {
         require(!overlaps, StreamRefusal::FiltersOverlap)
     }
 
-    /// Records `record` as the newest message of its stream, and returns the stream's definition. Returns `None` for a
-    /// plain topic.
+    /// Notes that `record` is the newest message of its stream, and returns the stream's definition. Returns `None` if
+    /// the topic is not a stream.
     pub(crate) fn record_newest_message(&mut self, record: &Record) -> Option<&StreamDefinition> {
         let stream = self.by_name.get_mut(&record.topic)?;
         let extras = record.extras();

@@ -31,8 +31,8 @@ impl Topics {
         self.edit_with_cause(DeletionCause::Purge, name, 0, change)
     }
 
-    /// Runs `change` on a known topic. The records that it deletes count as consumed. Returns the offsets that were
-    /// deleted from the topic's middle.
+    /// Runs `change` on a known topic, and counts the records that it deletes as consumed. Returns their offsets,
+    /// except for those that were simply cut off the start of the topic.
     pub(crate) fn edit_as_consumption(
         &mut self,
         name: &Arc<str>,
@@ -95,8 +95,8 @@ impl Topics {
         now: Now,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
-        // In log format 1, a topic's offsets never restart, so `created_index` is not needed. That format has no topic
-        // settings either.
+        // Log format 1 needs no `created_index`, because in that format a topic's offsets never restart. It also has no
+        // topic settings, so none are assigned below.
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
             topic.undelete();
@@ -136,8 +136,8 @@ impl Topics {
         }
     }
 
-    /// Extends a topic's lane index up to the offset `end`. `parts` is the number of key parts in a lane's name. With 0
-    /// parts, no index is needed.
+    /// Indexes a topic's records by lane, up to the offset `end`. A lane is the set of records whose keys share their
+    /// first `parts` parts. Does nothing if `parts` is 0.
     pub(crate) fn index_lanes(&mut self, name: &str, parts: u64, end: u64) {
         if let Some(table) = self
             .by_name
@@ -149,7 +149,7 @@ impl Topics {
         }
     }
 
-    /// Removes the indexes of lanes that no consumer of a topic needs.
+    /// Removes a topic's indexes of lanes (records with a common key prefix) that none of its consumers needs any more.
     pub(crate) fn drop_lanes(&mut self, name: &str, is_needed: impl Fn(u64) -> bool) {
         let table = self.by_name.get_mut(name).and_then(|topic| topic.table_mut());
         self.garbage
@@ -173,8 +173,8 @@ impl Topics {
     /// Runs `change` on each topic in name order, starting at `first`. Stops when `change` returns false, and returns
     /// that topic's name.
     ///
-    /// The topics are not marked as changed, so the change is not saved with the index segment. Use this only for a
-    /// change that is repeated when a [`crate::Delta`] is loaded.
+    /// The change is not saved to disk with the index, because the topics are not marked as changed. So use this only
+    /// for a change that is made again whenever a [`crate::Delta`] is loaded.
     pub(crate) fn edit_from(
         &mut self,
         first: &str,

@@ -33,8 +33,8 @@ struct OrderedEvent {
 pub(super) struct CausalOrder(VecDeque<OrderedEvent>);
 
 impl CausalOrder {
-    /// Returns the sort key for a step of a term. The key is the step's time `at_us`. If that time contradicts the
-    /// order of the terms and their phases, the key is moved so that it follows all earlier steps and precedes all
+    /// Returns the key by which an election step is sorted. Normally this is the step's time, `at_us`. If that would
+    /// put the step out of order by term and phase, the key is shifted to lie after all earlier steps and before all
     /// later ones.
     pub(super) fn assign_sort_key(
         &mut self,

@@ -1,4 +1,4 @@
-//! Redrives and drops dead letters, in steps of one commit each.
+//! Sends dead letters back for another attempt (a redrive), or drops them. Works in steps, with one commit per step.
 
 use std::{ops::Range, time::Duration};
 

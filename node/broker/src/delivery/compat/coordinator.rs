@@ -43,7 +43,8 @@ pub(crate) struct GroupView<'a> {
     pub topic: Offsets<'a>,
 }
 
-/// A group's next deliveries, skips and dead letters. The plan is written to the log before the records are delivered.
+/// What a group does next: which records it delivers, skips, or turns into dead letters. The plan is written to the log
+/// before the records are delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The first and last offset of the records that the group skips because retention deleted them.
@@ -208,8 +209,8 @@ impl Coordinator {
         true
     }
 
-    /// Marks the records at `offsets` as being acknowledged (`is_acking`). Their acknowledgement was submitted and will
-    /// precede the next plan in the log, so that plan can already assign new records to their members.
+    /// Notes that an acknowledgement for the records at `offsets` is on its way into the log. It will be applied before
+    /// the next assignment of records, so the members that hold these records can already be given new ones.
     pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: GroupView<'_>) {
         // Ignore a range that extends beyond the delivered records, because `apply` will refuse that acknowledgement.
         if !offsets.is_empty() && *offsets.end() <= view.group.highest_reached_offset() {
@@ -292,18 +293,21 @@ impl Coordinator {
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {
-            // Count each member's records whose acknowledgement is submitted but not committed. This plan treats those
-            // records as no longer held. Reset `is_acking`, so that later plans count them as held again, because the
-            // leader can still refuse the acknowledgement.
+            // For each member, count the records whose acknowledgement is submitted but not committed. This plan
+            // assumes that the member no longer holds them.
+            //
+            // Later plans must not assume that, because the leader can still refuse the acknowledgement. So reset
+            // `is_acking`.
             if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
         let plan = self.plan_with_capacities(now, view, self.capacities(&is_ready, &acking));
-        // The plan uses capacity that pending acknowledgements will free. But a member might leave as soon as its
-        // acknowledgement is confirmed, without processing the next record planned for it. A record on its last attempt
-        // would then become a dead letter. So if a member with pending acknowledgements would receive a last attempt,
-        // plan again without the freed capacity.
+        // Do not give a record's last attempt to a member whose acknowledgements are not committed yet. That member
+        // might leave as soon as they are confirmed, and the record would become a dead letter without having been
+        // processed.
+        //
+        // If the plan does that, plan again without the capacity that these acknowledgements will free.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };

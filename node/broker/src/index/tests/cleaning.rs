@@ -136,8 +136,8 @@ impl CleaningFixture {
         }
     }
 
-    /// Runs one step of log cleaning, as a newly elected leader would. After the step is planned and before it is
-    /// committed, a publish is committed.
+    /// Runs one step of log cleaning, as a newly elected leader would. Commits a publish between planning the step and
+    /// committing it.
     fn clean(&mut self) {
         let mut survey = UsageSurvey::new(&self.node.state);
         while survey.step(&self.node.state) {}
@@ -198,9 +198,9 @@ impl CleaningFixture {
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
         assert!(state.is_readable());
-        // Save each state as a snapshot and restore it before comparing. This removes a harmless difference. A running
-        // node still stores, until the next cut, where cleaning had copied records that are now deleted. A restarted
-        // node has dropped that information.
+        // Pass both states through a snapshot before comparing them, to remove a harmless difference. A running node
+        // remembers for a while where log cleaning had copied records that have since been deleted. A restarted node
+        // does not.
         let content = |state: &State| {
             State::restore(LIMITS, state.snapshot(), [])
                 .unwrap()

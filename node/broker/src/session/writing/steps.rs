@@ -1,5 +1,5 @@
-//! Writes the requests of a running job's handler. A handler can store a step, wait, list the child jobs of a join, or
-//! report progress.
+//! Writes the requests of a running job's handler to the log. A handler can store a step, wait for a signal, start
+//! child jobs, or report progress.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -20,16 +20,17 @@ use crate::{
     refusal::AccessError,
 };
 
-/// The default `keep_result` time of a child job. A worker sends a job's result only if `keep_result` is set, and a
-/// parent needs its children's results. So `keep_result` must be set on every child. A child's result outlives this
-/// time if the parent has not ended yet.
+/// The default `keep_result` time of a child job.
+///
+/// Every child needs one: its parent needs the result, and a worker sends a result only if `keep_result` is set. The
+/// result is kept beyond this time for as long as the parent has not ended.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
 /// A step request that has passed the rights check. The check runs before the step's value and messages arrive.
 pub struct StepWrite {
     op: StepOp,
     content_type: Option<String>,
-    /// How many of the children in this request are already stored in the join.
+    /// How many of the child jobs in this request were already stored by an earlier request.
     listed: u64,
     pub value: Bytes,
 }
@@ -101,10 +102,11 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored, so that they are not written again. If this node's state
-                // does not accept the worker's receipt, count 0. The node could be lagging behind a retry that requires
-                // all children to be written again. A count that is too low is safe: it only makes the log entry
-                // larger.
+                // Count the child jobs that are already stored, so that they are not written again.
+                //
+                // Count 0 if this node does not recognise the worker's receipt. The node could be behind, and have
+                // missed a retry of the job that needs all children written again. A count that is too low is safe: it
+                // only makes the log entry larger.
                 let state = replica.state.read();
                 let group = state
                     .consumers
@@ -135,8 +137,10 @@ impl Writer {
         }))
     }
 
-    /// Adds a step request and its messages to the batch. A child job that is already stored is replaced by its
-    /// fingerprint. So a parent that wakes up and runs again does not write its children to the log twice.
+    /// Adds a step request and its messages to the batch.
+    ///
+    /// For a child job that is already stored, only a fingerprint of its message is added. This way, a parent that
+    /// wakes up and runs again does not write its children to the log twice.
     pub fn add_step(&mut self, step: StepWrite, mut messages: Vec<Message>) {
         let StepWrite {
             mut op,

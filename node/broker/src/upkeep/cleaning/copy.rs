@@ -10,12 +10,12 @@ use crate::read::live::LiveReader;
 /// The size at which a chunk is full. Chunks are small, because publishes must wait while a chunk is written. The live
 /// records of one entry are never split between chunks.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Limits the bytes read from disk for one chunk to this multiple of the chunk size. If most of the records read were
-/// deleted, the chunk ends at this limit before it is full.
+/// Filling one chunk reads at most this many times the chunk's size from disk. So if most of the records read turn out
+/// to be deleted, the chunk is written before it is full.
 const READS_PER_CHUNK: usize = 16;
 
-/// One round of cleaning, which copies the live records up to the log index `last_index`. It reads the chunks of
-/// earlier rounds first, and then the original entries.
+/// One round of log cleaning. It copies the records up to `last_index` that are still needed, so that their old entries
+/// can be deleted. It first reads the copies that earlier rounds made, and then the original entries.
 #[derive(Clone)]
 pub(crate) struct CleaningRound {
     reader: LiveReader,

@@ -1,4 +1,4 @@
-//! The commands, the library and the gateway as users of a cluster.
+//! Tests how the commands, the library and the gateway log in to a cluster that has user accounts.
 
 use std::{
     io::{Read as _, Write as _},
@@ -211,8 +211,8 @@ fn has_namespaces() -> bool {
     works
 }
 
-/// The test reruns itself in its own network namespace. There, the node treats clients from the first address as coming
-/// from its own machine.
+/// The test reruns itself in its own network namespace, to get two addresses that are not loopback addresses. The node
+/// has the first one, so it treats a client from that address as local.
 #[tokio::test]
 async fn off_loopback_the_library_gives_its_password_only_to_a_node_with_users_and_without_tls() {
     const HOSTS: [&str; 2] = ["10.61.0.1", "10.61.0.2"];
@@ -244,7 +244,7 @@ async fn off_loopback_the_library_gives_its_password_only_to_a_node_with_users_a
     let mut before = "tls: { dir: certs }";
     for (keys, expected) in [
         (before, "not sent without TLS"),
-        // Without a login, the client has all rights.
+        // Here the client does not log in, and so has all rights.
         ("tls: { dir: certs, optional: true }", "Ok("),
         ("insecure: true", "the user shop lacks the right"),
     ] {

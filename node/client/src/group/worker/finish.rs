@@ -1,15 +1,16 @@
-//! The data that the worker loop stores with a job's acknowledgement. If the cluster refuses a part of it, the loop can
-//! sometimes retry without that part.
+//! The messages and the result that the worker loop stores together with a job's acknowledgement. If the cluster
+//! refuses one of them, the loop can sometimes retry without it.
 //!
 //! For a queue in log format 5, the node decides whether to keep the result. In all other cases, the result is sent as
-//! the last message of the finish.
+//! one more message, after the others.
 
 use super::{finish_failure::FinishFailure, handler::JobResults};
 use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError};
 
 pub(super) struct Finish {
     messages: Vec<Publish>,
-    /// `None` if the job asks for no result, or if neither the result nor the reason for its absence can be stored.
+    /// `None` if no result was requested. Also `None` once the cluster has refused both the result and the explanation
+    /// that was sent in its place.
     result: Option<AskedResult>,
 }
 
@@ -42,8 +43,8 @@ impl Finish {
         stored.map(drop)
     }
 
-    /// If the job can finish without the message or result that caused `error`, removes that part. Returns a
-    /// description of the removed part, such as "its result", or `None` if nothing was removed.
+    /// Removes the message or result that the cluster refused with `error`, provided that the job can finish without
+    /// it. Returns a description of what was removed, such as "its result", or `None` if nothing was.
     pub(super) fn remove_refused_part(&mut self, error: &WorkError) -> Option<String> {
         if let WorkError::Message(refused) = error
             && let Some(at) = refused.index.filter(|at| *at < self.messages.len())

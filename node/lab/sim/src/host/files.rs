@@ -14,8 +14,8 @@ use crate::{count::Count, say};
 /// How many bytes are saved, starting at a flipped bit. Comparing them with the file later shows whether the node has
 /// repaired it.
 const CONTEXT_BYTES: usize = 8;
-/// Files that only a running node can restore. If the node loses one of these files and stops before its scrubber's
-/// next pass, it needs `--rebuild`.
+/// Files that a node can restore only from its memory. If the node loses one of them and stops before its next periodic
+/// check of its files, it needs `--rebuild`.
 const VITAL_FILES: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
 /// Files that a starting node does not repair. It uses them unchanged, or starts without them.
 const OPTIONAL_FILES: [&str; 2] = ["peers.json", "deleted"];
@@ -141,8 +141,8 @@ impl Host {
         None
     }
 
-    /// Simulates an operator who rebuilds the node, if the node lost one of the `VITAL_FILES` and stopped before
-    /// restoring it from memory.
+    /// Simulates an operator rebuilding the node. That is needed if the node lost one of the `VITAL_FILES`, and stopped
+    /// before it could rewrite the file from memory.
     pub(super) fn rebuild_if_needed(&self) {
         let is_lost = |file: &mut DamagedFile| {
             is_among(&file.path, &VITAL_FILES)

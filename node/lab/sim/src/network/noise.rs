@@ -81,9 +81,10 @@ fn tolerated_noise(body: &Body) -> ToleratedNoise {
             // reorder these frames.
             RpcKind::Forward => all(false),
         },
-        // The network can repeat or reorder answers, because each answer contains its request's id. It can also lose
-        // answers, except an answer to forwarded records. A refusal has no kind and could be an answer to forwarded
-        // records, so it is never lost either.
+        // Answers can be repeated or reordered, because each contains its request's id.
+        //
+        // They can also be lost, with two exceptions: an answer to forwarded records, and a refusal. A refusal does not
+        // say what it answers, so it could be such an answer.
         Body::Response(response) => ToleratedNoise {
             loss: !matches!(response.kind(), Some(RpcKind::Forward) | None),
             repetition: true,

@@ -1,5 +1,7 @@
-//! The `STOP` command. A member uses it to stop deliveries, and to name the last record that it has accepted. It is not
-//! a variant of [`super::Command`], because a new variant would break programs that match that type exhaustively.
+//! The `STOP` command, with which a group member stops its deliveries and names the last record that it has accepted.
+//!
+//! It is not a variant of [`super::Command`], because a new variant would break programs that match that type
+//! exhaustively.
 
 use super::words::{
     check_group, check_topic, ensure, next_word, percent_decode, push_words, set_option_once, take_topic,

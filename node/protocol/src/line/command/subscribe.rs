@@ -87,11 +87,11 @@ pub struct SubscribeCommand<'a> {
     /// If set, the node sorts the records by publish time, and delays each record by at most this long to do so. If
     /// `None`, the node delivers the records in log order, without a delay.
     pub order: Option<Duration>,
-    /// If true, the subscription first delivers the table: the newest record of each key. `start` must then be `New` to
-    /// receive the whole table, or `From` to resume.
+    /// If true, the subscription first delivers the newest record of each key. `start` must then be `New` to get every
+    /// key, or `From` to resume an earlier subscription.
     pub table: bool,
-    /// If true, a pattern subscription with the start `After` is accepted even if retention has already deleted some
-    /// records after that time.
+    /// For a subscription to a pattern that starts with `After`: whether to accept it even if retention has already
+    /// deleted some of the requested records.
     pub kept: bool,
 }
 

@@ -44,7 +44,7 @@ def _for_cursor(sql: str, cursor: object) -> str:
 
 
 class Database:
-    """A connection of the DB-API with `%s` for its values."""
+    """A DB-API connection whose placeholder for a value is `%s`."""
 
     def __init__(self, connection: Any, dialect: str) -> None:
         self.connection, self.dialect = connection, checked(dialect)

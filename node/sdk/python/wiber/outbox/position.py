@@ -1,10 +1,11 @@
-"""The relay's requests to the cluster. The relay stores each batch of jobs together with a *position* that prevents
-duplicates.
+"""The requests with which the relay moves jobs from the outbox table to the cluster, without duplicates.
 
-The position is a key whose value lists the rows of the last batch. A relay reads the position, removes those
-rows from the table, and selects the next rows. It then stores the next rows with a new position, but only if the
-old position is unchanged. So a batch is stored only if it was selected after all earlier batches had left the
-table. None of this depends on clocks or on the order of commits.
+With each batch of jobs, the relay stores a *position*: a key in the cluster whose value lists the batch's rows.
+A relay reads the position, removes those rows from the table, and selects the next rows. It then stores them
+with a new position, but only if the old position is unchanged.
+
+So a batch is stored only if it was selected after all earlier batches had left the table. None of this depends
+on clocks or on the order of commits.
 """
 
 from __future__ import annotations
@@ -62,7 +63,9 @@ class Position:
         self._key, self._offset, self._has_topic = required(identity, "the identity of an outbox"), 0, False
 
     async def read(self) -> Listed:
-        """Returns the rows of the last batch. They must leave the table before the next rows are selected."""
+        """Returns the rows that were last relayed to the cluster. The caller must take them out of the outbox
+        before it selects the next rows.
+        """
         records = (await self._cluster.ask(line("READ", TOPIC, key=self._key), cluster=self.cluster_id)).records
         if not (records or self._has_topic):
             await self._create_topic()
@@ -70,8 +73,8 @@ class Position:
         return json.loads(records[-1].text)["rows"] if records else []
 
     async def _create_topic(self) -> None:
-        """Creates the position's topic with settings of its own. Without settings, the cluster's retention would
-        apply to the topic and delete the position.
+        """Creates the topic in which the relay remembers its last batch. The topic gets settings of its own,
+        because otherwise the cluster's retention would apply and delete that record.
         """
         try:
             await self._cluster.ask(line("TOPIC", TOPIC, create=True, keep_per_key=1), cluster=self.cluster_id)
@@ -83,11 +86,12 @@ class Position:
                 raise
 
     async def advance(self, rows: Sequence[Row]) -> None:
-        """Stores the jobs together with the new position. In a refusal, `index` 0 refers to the position, and the
-        rows are numbered from 1.
+        """Stores the jobs, in one atomic batch with the relay's new position (the list of these rows).
 
-        The position's message has no id, so it is not deduplicated. Repeating a stored batch therefore fails
-        with `key_mismatch`, the same error as losing a race against another relay.
+        If the batch is refused, the error's `index` is 0 for the position, and counts the rows from 1.
+
+        Resending a batch that was stored fails with `key_mismatch`, because the position's message has no id to
+        deduplicate it by. Losing a race against another relay gives the same error.
         """
         value = json.dumps({"rows": [row[:2] for row in rows]}, separators=(",", ":")).encode()
         first = line("BATCH", len(rows) + 1) + line(
@@ -115,8 +119,8 @@ class Position:
         """Returns whether the refusal only means that the cluster has already stored this job."""
         if error.code != "id_conflict":
             return error.code == "already_stored"
-        # The id is the row's random token, so no other row has it. The conflict then means that this job was stored
-        # before, and was cancelled during its delay.
+        # If the job's id is the row's random token, no other row can have used that id. So the conflict is with this
+        # same job: it was stored earlier, and then cancelled during its delay.
         if row.job_id == row.token:
             return True
         if not _DELAY.search(row.options):

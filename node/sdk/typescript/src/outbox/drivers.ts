@@ -11,8 +11,8 @@ export interface Database {
 
 export interface TxOption {
   /**
-   * The database client of an open transaction. The job is written to the outbox table, and is enqueued only if the
-   * transaction commits. By default the job is stored at once.
+   * The database client of an open transaction. If given, the job is written to the outbox table, and is enqueued
+   * only if the transaction commits. Without it, the job is enqueued at once.
    */
   tx?: Database;
 }

@@ -24,15 +24,15 @@ export async function insert(tx: Database, messages: Message[]): Promise<Stored[
   const ready = allReady(messages);
   if (ready) await ready;
   const rows = messages.map((job) => {
-    // Use a random id. The cluster would refuse a numbered id from `newId` if its row commits long after a row with a
-    // higher number.
+    // Use a random id, and not an increasing one from `newId`. Rows can commit out of order, and the cluster refuses an
+    // increasing id that arrives long after a higher one.
     const [token, declaration] = [crypto.randomBytes(12).toString("hex"), job.declaration?.trim() ?? ""];
     return [job.id ?? token, token, job.topic, declaration, job.lineOptions, job.terms, Buffer.from(job.body)] as const;
   });
   for (let start = 0; start < rows.length; start += ROWS_AT_ONCE) {
     const piece = rows.slice(start, start + ROWS_AT_ONCE);
-    // Read only `wiber_outbox_state`, because reading `wiber_outbox` would make serializable transactions conflict with
-    // each other.
+    // To detect a missing relay, read only `wiber_outbox_state`. Reading `wiber_outbox` would make serializable
+    // transactions conflict with each other.
     const statement =
       "insert into wiber_outbox (job_id, token, queue, declaration, options, terms, body, created_ms) values " +
       piece.map(() => "(?, ?, ?, ?, ?, ?, ?, NOW_MS)").join() +

@@ -1,12 +1,12 @@
-//! Removes ended jobs, and corrects the cards after records were deleted or a group was moved. The cards must be
-//! scanned for this, because groups do not report which jobs these events affect. In this file, the parameter `number`
-//! is the number of a queue's register.
+//! Removes ended jobs, and corrects *cards* (the stored state of each job) after records were deleted or a consumer
+//! group was moved to another offset. This needs a scan of the cards, because groups do not report which jobs such
+//! events affect. In this file, the parameter `number` identifies a queue.
 //!
-//! The work is done in *visits*. A visit checks one page of up to 32 cards, and each entry makes only a few visits. So
-//! a card can be stale for a while. Readers are not affected, because they derive a job's true state from the group and
-//! the topic (`read/jobs.rs`).
+//! The work is done in *visits*. A visit checks one page of up to 32 cards, and each log entry makes only a few visits.
+//! So a card can be stale for a while. Readers are not affected, because they derive a job's true state from the group
+//! and the topic (`read/jobs.rs`).
 //!
-//! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and
+//! An ended job's data is deleted after `keep_done`. Its card, result and errors are deleted once the data is gone and
 //! `keep_result` has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed
 //! early. So ended jobs never cause a new job to be refused.
 
@@ -28,21 +28,21 @@ const MIN_RECHECK_INTERVAL_MS: u64 = 60_000;
 /// An ended job is kept this long even on a full disk, so that a waiting client can read the result.
 const RESULT_GRACE_MS: u64 = 10_000;
 
-/// Why upkeep checks a page of cards.
+/// Why the background cleanup checks a page of stored job states (cards).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum VisitReason {
     Due,
     /// Removes jobs early. Only jobs that ended at or before this time are eligible.
     Early(u64),
-    /// The cards are checked again, because records were deleted, or the group or the settings have changed.
+    /// Records were deleted, or the group or the settings have changed, so the stored job states may be out of date.
     Review,
-    /// Like `Review`, but also removes the cards of cancelled and lost jobs at once if their data is deleted.
+    /// Like `Review`, but a cancelled or lost job whose data was deleted is forgotten at once.
     Erasure,
 }
 
 impl State {
-    /// Removes and corrects cards, within one entry's budget. The budget grows with the entry's number of `records`, so
-    /// that removal keeps up with any rate of jobs.
+    /// Removes or corrects stored job states, doing only as much work as one log entry is allowed. That budget grows
+    /// with the number of `records` in the entry, so that removal keeps up with any rate of new jobs.
     pub(in crate::apply) fn run_job_upkeep(&mut self, records: usize) {
         let mut work = WorkBudget(work_per_entry().0 + 4 * WorkBudget::REMOVAL_COST * records as u64);
         while work.0 > 0 {
@@ -71,7 +71,7 @@ impl State {
         times.into_iter().flatten().min()
     }
 
-    /// Returns the earliest end time among the removable jobs and the results in `results.<queue>` topics.
+    /// Returns when the oldest removable job ended. Each result in a `results.<queue>` topic also counts as such a job.
     fn first_end_ms(&self) -> Option<u64> {
         let of_cards = self.jobs.cards.pages_by_end_time().next().map(|(ms, _)| ms);
         of_cards
@@ -90,8 +90,8 @@ impl State {
             .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + RESULT_GRACE_MS <= clock_ms)
     }
 
-    /// Frees disk space by removing ended jobs early. The cutoff is halfway between the oldest job's end and now. The
-    /// leader repeats this while a disk stays nearly full.
+    /// Frees disk space by removing ended jobs early. It removes those that ended in the first half of the time between
+    /// the oldest job's end and now. The leader repeats this while a disk stays nearly full.
     pub(crate) fn free_ended_jobs_early(&mut self) {
         if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
             self.jobs.hurry_ms = first_ms
@@ -126,8 +126,8 @@ impl State {
         }
     }
 
-    /// Does one step of the cleanup of a queue's register. A step is one of: create a card for a delayed job, check a
-    /// page of cards, or update a card whose dead letter is deleted.
+    /// Does one step of the background work on a queue's stored job states (cards). A step is one of: create the card
+    /// of a delayed job, check a page of cards, or update a card whose dead letter was deleted.
     fn run_register_upkeep(&mut self, number: u64, work: &mut WorkBudget) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
@@ -158,7 +158,8 @@ impl State {
         }
     }
 
-    /// Schedules a review of all cards of `queue`. Later entries check each card against the group and the settings.
+    /// Schedules a check of every stored job state of `queue` against the consumer group and the settings. The check
+    /// runs gradually, as later log entries are applied.
     pub(in crate::apply) fn schedule_card_review(&mut self, queue: &str) {
         if let Some(number) = self.jobs.register_number(queue) {
             self.jobs
@@ -167,8 +168,8 @@ impl State {
         }
     }
 
-    /// Updates the cards after records of the topic `name` were deleted. This covers the records at `offsets`, and all
-    /// records below the topic's start offset.
+    /// Updates the stored job states after records of the topic `name` were deleted. The deleted records are those at
+    /// `offsets`, and all records below the topic's start offset.
     pub(crate) fn sync_cards_after_deletion(&mut self, name: &str, offsets: &[u64]) {
         self.sync_job_cards();
         let start = self.topics.log_start_offset(name);
@@ -206,8 +207,10 @@ impl State {
         }
     }
 
-    /// Updates the cards after consumed records were deleted. Two cases need this. A NATS work queue deletes messages
-    /// without asking the groups. And when a dead letter is deleted, its job's card must stop pointing to it.
+    /// Updates the stored job states after consumed records were deleted.
+    ///
+    /// This matters in two cases. A NATS work queue deletes messages without asking the consumer groups. And when a
+    /// dead letter is deleted, its job must stop pointing to it.
     pub(crate) fn sync_cards_after_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
             if self.streams.get(&name).is_some() || self.jobs.register_of_dead_topic(&name).is_some() {
@@ -216,8 +219,8 @@ impl State {
         }
     }
 
-    /// Updates the cards after the cluster's retention has run. Checks every queue, because retention does not report
-    /// which topics it changed.
+    /// Updates the stored job states after the cluster's retention has deleted records. Checks every queue, because
+    /// retention does not report which topics it changed.
     pub(crate) fn sync_cards_after_retention(&mut self) {
         for number in self.jobs.live_register_numbers() {
             let register = self.jobs.register(number);
@@ -227,8 +230,8 @@ impl State {
         }
     }
 
-    /// Removes the cards of the done jobs that `purge` selects, even if their data is already deleted. Returns false if
-    /// the budget `work` runs out.
+    /// Forgets the done jobs that `purge` selects, even those whose data is already deleted. Returns false if the
+    /// budget `work` runs out.
     pub(in crate::apply) fn purge_done_jobs(
         &mut self,
         queue: &str,
@@ -259,12 +262,12 @@ impl State {
         true
     }
 
-    /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. An example of
-    /// such a request is a NATS purge with a wildcard subject.
+    /// Forgets the done jobs among `offsets` whose records a request has just deleted, such as a NATS purge with a
+    /// wildcard subject.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
-        // Skip topics with `keep_per_key`. The code below treats every job with the fate `Cancelled` as purged. With
-        // `keep_per_key`, a job that a newer record of its key has replaced is also `Cancelled`, but must keep its
-        // result.
+        // Skip topics with `keep_per_key`. The code below assumes that a deleted record that counts as `Cancelled` was
+        // purged. But with `keep_per_key`, a record also counts as `Cancelled` when a newer one with its key replaces
+        // it, and that job must keep its result.
         let topic = self
             .topics
             .get(queue)
@@ -289,7 +292,8 @@ impl State {
         }
     }
 
-    /// Continues erasing the data of deleted jobs from the cards, within one entry's work budget (a few milliseconds).
+    /// Continues removing what the stored job states still hold about deleted jobs. Does only as much work as one log
+    /// entry is allowed (a few milliseconds).
     pub(crate) fn continue_job_erasure(&mut self) {
         let mut work = work_per_entry();
         while work.0 > 0
@@ -329,7 +333,8 @@ impl State {
         );
     }
 
-    /// Sets whether a child's card is kept for its parent. If `is_kept` is false, the card expires like any other.
+    /// Sets whether a child job's stored state is kept because its parent still needs it. If not, it expires like that
+    /// of any other job.
     pub(super) fn set_kept_for_parent(&mut self, number: u64, slot: Slot, is_kept: bool) {
         let card = self.jobs.cards.edit(number, slot, |card| {
             card.parent = card.parent.map(|link| ParentLink { is_kept, ..link });
@@ -345,7 +350,8 @@ impl State {
         }
     }
 
-    /// Updates or removes one card. Returns the card's times, or `None` if the job is open or the card was removed.
+    /// Updates or removes one job's stored state. Returns when the job ended and when to check it next, or `None` if it
+    /// has not ended or was removed.
     fn visit_card(
         &mut self,
         number: u64,
@@ -364,15 +370,15 @@ impl State {
             self.jobs.discard_card(number, slot);
             return None;
         }
-        // Correct the card before deciding on its removal. If the group was moved back, the job will run again and
-        // needs its card.
+        // Correct the job's stored state before deciding whether to remove it. If the consumer group was rewound, the
+        // job will run again and still needs its state.
         if matches!(visit, VisitReason::Review | VisitReason::Erasure) || register.unreviewed.is_some() {
             self.correct_card(number, slot, &card);
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        // Remove jobs until their count is slightly below `max_ended_jobs`. If removal stopped exactly at the limit,
-        // each job that ends would exceed the limit again, and cause another page visit.
+        // Remove ended jobs until their count is slightly below `max_ended_jobs`. If removal stopped exactly at the
+        // limit, every further job that ends would exceed it again and cause another scan of a page of jobs.
         let is_excess = self.ended_job_count() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, VisitReason::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
@@ -401,8 +407,8 @@ impl State {
         Some(self.card_timers(number, slot, &card))
     }
 
-    /// Sets a card to the state that the job has according to the group and the topic. If the job's data is deleted,
-    /// also deletes its errors and steps, because they may quote the data.
+    /// Corrects a job's stored state to match the consumer group and the topic. If the job's data is deleted, also
+    /// deletes its errors and steps, because they might quote the data.
     fn correct_card(&mut self, number: u64, slot: Slot, card: &Card) {
         let Some(offset) = slot.offset() else { return };
         let status = self.job_status_and_listing(number, slot, Some(card), self.clock_ms);
@@ -453,7 +459,8 @@ impl State {
             .then_some(topic.effective_settings().keep_done_ms)
     }
 
-    /// Returns when the job ended, and when upkeep must next check its card. That check is always in the future.
+    /// Returns when the job ended, and when the background cleanup must next check the job. That check is always in the
+    /// future.
     pub(super) fn card_timers(&self, number: u64, slot: Slot, card: &Card) -> PageTimers {
         let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
             return PageTimers::default();
@@ -464,8 +471,8 @@ impl State {
             .and(self.keep_done_ms(number))
             .map(|ms| ended_ms + ms);
         let next_ms = of_data.into_iter().chain(card.expiry_ms()).filter(is_later).min();
-        // Schedule another visit to check whether the job's data still exists. The data can be deleted when another
-        // group finishes the record, and the card is not updated when that happens.
+        // Check again later whether the job's data still exists. The data can be deleted when another group finishes
+        // the record, and nothing updates the job's stored state when that happens.
         let again_ms = || {
             let is_temporary = card.finished_ms().is_some()
                 && (self.deletes_consumed(&self.jobs.register(number).queue)
@@ -480,8 +487,8 @@ impl State {
         }
     }
 
-    /// Finds the ended job whose data or dead letter is at `offset` of the topic `name`. Returns `(register number, end
-    /// time by the replicated clock)`.
+    /// Finds the ended job whose data or dead letter is at `offset` of the topic `name`. Returns the number that
+    /// identifies its queue, and its end time by the replicated clock.
     pub(in crate::apply) fn ended_job_at_offset(&self, name: &Arc<str>, offset: u64) -> Option<(u64, u64)> {
         let (number, slot) = if let Some(number) = self.jobs.register_number(name) {
             (number, Slot::Offset(offset))

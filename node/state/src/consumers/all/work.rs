@@ -27,9 +27,9 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The work budget for delivering jobs at the end of one entry, measured in visited records. Each group also costs
-/// [`DISPATCH_COST_PER_GROUP`]. When the budget runs out, the remaining groups stay due, and the leader appends further
-/// entries to serve them.
+/// How much work delivering jobs may take after each log entry, measured in records visited. Each group costs an extra
+/// [`DISPATCH_COST_PER_GROUP`]. If the budget runs out, the leader appends further entries to serve the remaining
+/// groups.
 const DISPATCH_BUDGET: u64 = 32_768;
 const DISPATCH_COST_PER_GROUP: u64 = 8;
 
@@ -48,7 +48,8 @@ impl Consumers {
             WorkAction::Define { start, changes } => {
                 return (self.define_group(origin, key.clone(), *start, changes, env), None);
             }
-            // `State::apply_work_op` applies these actions, because they also change the topic or the cards.
+            // These actions also change the topic or the stored job states, so `State::apply_work_op` applies them
+            // instead.
             WorkAction::Declare(_)
             | WorkAction::DeclareBy(..)
             | WorkAction::ClaimCrash
@@ -201,9 +202,12 @@ impl Consumers {
         }
     }
 
-    /// Handles a worker's request to extend the deadline of a cancelled job. The deadline is extended, because the job
-    /// must keep its key and its unique name while its handler is still running. Before log format 6, the cancelled
-    /// job's own deadline stays unchanged, and only the jobs that the worker received after it are extended.
+    /// Handles a worker's request to extend the deadline of a cancelled job.
+    ///
+    /// The request is granted, because the job must keep its key and its unique name while its handler is still
+    /// running.
+    ///
+    /// Before log format 6, the request extends only the jobs that the worker received after the cancelled one.
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self
             .get(key)
@@ -303,8 +307,8 @@ impl Consumers {
         self.wake_quiet_ledgers(record, env.topics);
     }
 
-    /// Resumes counting in each quiet (idle) ledger whose consumer's filter matches `record`, and moves the ledger's
-    /// cursor to `record`. A ledger counts a consumer's ended jobs. Call this before the record is stored.
+    /// Resumes counting ended jobs for each idle consumer whose filter matches `record`. The consumer's counter (its
+    /// ledger) continues from `record`. Call this before the record is stored.
     fn wake_quiet_ledgers(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {

@@ -1,4 +1,4 @@
-//! Members of the group `g` of the topic `t` that use only the released verbs.
+//! Members of the group `g` on the topic `t`. They use only commands that the released version already has.
 
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, thread, time::Duration};
 

@@ -17,8 +17,8 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
 
-/// A gap in the imported sequence numbers is filled with placeholder records if it is at most this long. A longer gap
-/// is skipped with a new log entry, which costs about as much as this many placeholders.
+/// The longest gap in the imported sequence numbers that is filled with placeholder records. A longer gap is skipped
+/// instead. Skipping needs a new log entry, which costs about as much as this many placeholders.
 const MAX_FILLED_GAP: u64 = 256;
 /// The maximum number of messages that a single deletion record lists.
 const DELETED_AT_ONCE: usize = 4_096;
@@ -28,7 +28,7 @@ const DELETED_AT_ONCE: usize = 4_096;
 struct PendingCommit {
     records: Vec<Record>,
     bytes: usize,
-    /// The stream's last sequence after these records.
+    /// The stream's last sequence number once these records are stored.
     end: u64,
 }
 

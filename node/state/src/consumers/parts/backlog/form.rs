@@ -91,7 +91,8 @@ impl Backlog {
         }
     }
 
-    /// Decodes each lock's start offsets, one for each priority. Call it after `read_locks` and `read_lanes`.
+    /// Decodes the start offsets of each locked key, one offset for each priority. Call it after `read_locks` and
+    /// `read_lanes`.
     pub(crate) fn read_lock_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         if self.has_priorities() {
             for _ in 0..reader.count("starts of locks")? {
@@ -195,8 +196,11 @@ impl Backlog {
         }
     }
 
-    /// Decodes the lanes. Call it after the pending jobs and the settings of lanes have been decoded. The lanes'
-    /// counters are rebuilt from `jobs`, or during a restore from the restored pending jobs in `arrived`.
+    /// Decodes the lanes (the sets of jobs with a common key prefix). Call it after the pending jobs and the lanes'
+    /// settings have been decoded.
+    ///
+    /// The lanes' counters are rebuilt from `jobs`. During a restore, they are rebuilt from `arrived`, the restored
+    /// pending jobs, instead.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,
@@ -260,7 +264,8 @@ impl Backlog {
         Ok(())
     }
 
-    /// Rebuilds the fields of `lanes` that are not saved, from the saved fields, the pending records and the settings.
+    /// Recomputes the fields of `lanes` that are not saved. They follow from the saved fields, the pending records and
+    /// the settings.
     fn with_derived_fields(&self, mut lanes: Lanes, jobs: &PendingJobs) -> Lanes {
         lanes.turns.has_holders = self.kind == Kind::Group;
         lanes.compute_effective_settings(&self.definition.settings, &self.special_lanes);
