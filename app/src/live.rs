@@ -77,7 +77,7 @@ pub struct Live {
     hidden: RwSignal<bool>,
     /// The number of components that currently show trace events.
     trace_readers: RwSignal<u32>,
-    /// The number of players that currently show a recording instead of this view.
+    /// The number of open playback views. Each shows a recording instead of this live view.
     players: RwSignal<u32>,
 }
 

@@ -146,8 +146,8 @@ fn filter_toolbar(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, act
     // False while the user has typed a filter but not applied it. The buttons act on the applied filter, so they would
     // then be misleading.
     let is_applied = move || typed.read().trim() == filter.read().find;
-    // Check the count as well as the list, because a parked job whose dead letter was deleted is counted but not
-    // listed.
+    // Check the count as well as the list. A dead job is still counted after its dead letter was deleted, but it is no
+    // longer listed.
     let has_jobs = move || {
         list.read(|list| !list.jobs.is_empty())
             || (!is_filtered() && group.read(|_, group| count_of(group, filter.read().state)) > 0)

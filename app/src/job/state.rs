@@ -84,8 +84,8 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn load(mut asked: Address) -> Self {
         let (live, may_read) = (use_live(), has_role(UserRole::Publish));
-        // The role `look` is not allowed to look up a job by its id. Drop the id and use only the serial, so that this
-        // user can still open a colleague's link.
+        // A user with the role `look` may find a job by its serial number, but not by its id. Drop the id, so that this
+        // user can still open a colleague's link that has both.
         if !may_read && asked.serial.is_some() {
             asked.id.clear();
         }
@@ -148,8 +148,8 @@ impl Job {
     }
 }
 
-/// Returns a value that changes when the job ends, or when an attempt ends other than by sleeping. Only then can the
-/// job have a new error or result.
+/// Returns a value that changes whenever the job can have a new error or result. That is when the job ends, or when an
+/// attempt ends. An attempt that ends because the job goes to sleep does not count.
 fn texts_version(job: &JobRecord) -> (bool, Option<i64>) {
     let told = job
         .attempts

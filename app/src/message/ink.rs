@@ -76,8 +76,8 @@ impl SvgBuilder {
     }
 }
 
-/// Maps the times from 0 to `end_us` to the positions from `left` to `right`. Later times are placed near the right
-/// edge.
+/// Maps the times from 0 to `end_us` to the positions from `left` to `right`. Times after `end_us` are placed near the
+/// right edge.
 #[derive(Clone, Copy)]
 pub struct TimeScale {
     pub end_us: i64,

@@ -83,8 +83,8 @@ impl Span {
         100.0 * as_float(at_ms - start_ms) / as_float(self.step_ms()) / as_float(FIGURE_SERIES[self.0].1)
     }
 
-    /// Draws marks for round times of day and for the deploys. If two labels would overlap, keeps the label of the
-    /// deploy at `blamed_ms`, or else the newer label.
+    /// Draws marks on the time axis for round times of day and for deploys. If two labels would overlap, the newer one
+    /// is kept. The exception is the deploy at `blamed_ms`, whose label always wins.
     fn time_and_deploy_marks(
         self,
         start_ms: i64,

@@ -7,8 +7,8 @@ use crate::markup::Markup;
 
 /// Maximum number of lines that are drawn in one animation frame. The remaining lines wait for the next frame.
 const FRAME_LINES: usize = 600;
-/// After a reconnect, the terminal searches the resent log for its own last `ANCHOR_LINES` lines, and continues after
-/// them.
+/// The number of last lines that the terminal remembers to avoid duplicates. After a reconnect, the log is sent again.
+/// The terminal finds these lines in it, and continues after them.
 const ANCHOR_LINES: usize = 3;
 
 /// The newest lines of a log, oldest first.
@@ -64,9 +64,10 @@ impl Lines {
         self.drop_oldest(self.kept.len().saturating_sub(self.length));
     }
 
-    /// Merges `tail`, the last `length` lines of the log as sent by a new connection. If `tail` contains the `anchor`
-    /// lines and `length` has not grown, appends only the lines after the anchor. Otherwise replaces all lines, because
-    /// appending could repeat lines or leave a gap.
+    /// Continues after a reconnect. `tail` is the last `length` lines of the log, as sent by the new connection.
+    ///
+    /// If `tail` contains the last lines received before (`anchor`) and `length` has not grown, appends only the lines
+    /// after them. Otherwise replaces all lines, because appending could repeat lines or leave a gap.
     pub fn resume(&mut self, mut tail: Vec<String>, length: usize) {
         let known = (0..=tail.len()).rfind(|end| tail[..*end].ends_with(&self.anchor));
         if let Some(known) = known.filter(|_| !self.anchor.is_empty() && length <= self.length) {

@@ -9,9 +9,9 @@ use wiber_protocol::event::TraceEvent;
 const STEP_PX: i64 = 16;
 /// The width of a band without a text, in pixels.
 const NARROW_FOLD_PX: i64 = 26;
-/// The width of a band that states its length.
+/// The width of a band that stands for a gap in time and is labelled with the gap's length.
 pub const FOLD_PX: i64 = 60;
-/// The width of a band that states its length and its reason.
+/// The width of a band that stands for a gap in time and is labelled with the gap's length and reason.
 pub const WIDE_FOLD_PX: i64 = 84;
 /// The width of a band that shows a Lamport jump or the difference between two clocks, in pixels. Zooming does not
 /// change it.
@@ -84,7 +84,7 @@ pub enum Gap {
     Clocks { us: i64 },
 }
 
-/// A band between two events, from pixel `left` to pixel `right`.
+/// A band in the drawing that stands for the gap between two events. It extends from pixel `left` to pixel `right`.
 #[derive(Clone, Copy, Debug)]
 pub struct Fold<'a> {
     pub left: i64,

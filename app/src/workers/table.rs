@@ -27,8 +27,8 @@ pub(super) const COLUMNS: Columns = &[
     ("worker-job", "runs"),
     ("num worker-time", "for"),
 ];
-/// Maximum number of jobs shown per worker: in a list of workers, and on the worker's own page. Twice as many of the
-/// worker's queues are shown. Further jobs and queues are only counted.
+/// Maximum number of jobs shown per worker: in a list of workers, and on the worker's own page. The limits for a
+/// worker's queues are twice as high. Further jobs and queues are only counted.
 const MAX_JOBS_IN_LIST: usize = 3;
 const MAX_JOBS_ON_WORKER_PAGE: usize = 200;
 

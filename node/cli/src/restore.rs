@@ -138,9 +138,8 @@ fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeS
         !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
         "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
     );
-    // Reject a data root that is named after another node, because it is probably that node's data folder. Apply this
-    // rule only if `own` was guessed. A valid data root can also be named after a node: /data/n1 can contain the node
-    // folder /data/n1/n1.
+    // A data root that is named after another node is probably that node's data folder, given by mistake. Reject it
+    // only if `own` was guessed, because such a name can be valid: /data/n1 can contain the node folder /data/n1/n1.
     let namesake = config
         .nodes
         .iter()
@@ -266,8 +265,8 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
             restored.cluster_id
         )?;
     }
-    // If this restore did not set aside a node's old folder on this machine, that node could still have old data on
-    // another machine.
+    // A node whose old folder this restore did not move aside might run on another machine, and still have its old data
+    // there.
     let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
         if options.replace

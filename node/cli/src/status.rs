@@ -143,10 +143,10 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Returns the name of the leader: the member that reports itself as leader, in the highest term.
+    /// Returns the name of the leader. If several members claim to lead, the one with the highest term wins.
     ///
-    /// If no member claims to lead, returns the leader that a follower reports, unless that leader has answered too. A
-    /// leader that has not answered might be running at an address that is missing from the configuration.
+    /// If none does, returns the leader that a follower names, but only if that node has not answered itself. It might
+    /// be running at an address that is missing from the configuration.
     fn leader(&self) -> Option<&str> {
         let taking_part = || {
             let rows = self.rows.iter().filter(|row| row.standing.takes_part());
@@ -166,9 +166,13 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// Returns the problems that cause exit code 1: members without an answer or an address, running nodes that do not
-    /// take part in the cluster, a leader without a majority, or no leader. A stopped node that is not a member is a
-    /// problem only if the user named it with `--addr` (`is_configured` is false).
+    /// Returns the problems that cause exit code 1:
+    ///
+    /// - A member does not answer, or has no address.
+    /// - A running node does not take part in the cluster.
+    /// - There is no leader, or the leader has no majority.
+    ///
+    /// A stopped node that is not a member counts only if the user named it with `--addr` (`is_configured` is false).
     fn problems(&self, is_configured: bool) -> Vec<String> {
         let is_needed = |id: &str| {
             let members = self.members.as_ref().filter(|_| is_configured);
@@ -411,8 +415,8 @@ mod tests {
         );
     }
 
-    /// Regression test: the cluster's last node was reported as belonging to another cluster, with the advice to
-    /// rebuild it.
+    /// Regression test: the only remaining node of the cluster must not be reported as belonging to another cluster,
+    /// with the advice to rebuild it.
     #[test]
     fn a_node_of_another_cluster_does_not_say_who_the_members_are() {
         let of_cluster = |id, port, cluster, ports: [u16; 3], membership_index| {

@@ -11,7 +11,7 @@ use crate::{Invariant, invariant::CheckResult, journal::Journaled};
 /// The location of a chunk: a log entry with copies of the live records from a range of older entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkPlace {
-    /// The range of addresses that the chunk covers.
+    /// The range of original log entries whose live records the chunk contains.
     pub first_index: u64,
     pub last_index: u64,
     /// The index of the chunk's own log entry.
@@ -21,27 +21,28 @@ pub struct ChunkPlace {
 /// The locations of all chunks in the log.
 #[derive(Clone, Debug, Default)]
 pub struct Chunks {
-    /// The first log entry that is not cleaned. Every live record with a lower address is in a chunk.
+    /// The first log entry that is not cleaned. Every live record of an earlier entry has been copied into a chunk.
     pub uncleaned: u64,
     pub(super) by_last_index: Journaled<u64, ChunkPlace>,
 }
 
 impl Chunks {
-    /// Returns the chunks that end at or after the address `log_index`, sorted by address.
+    /// Returns the chunks whose range of original log entries ends at or after `log_index`, in the order of these
+    /// ranges.
     pub fn chunks_from(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
         self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)
     }
 
-    /// Returns the chunk that covers the address `log_index`.
+    /// Returns the chunk whose range of original log entries includes `log_index`.
     pub fn chunk_covering(&self, log_index: u64) -> Option<ChunkPlace> {
         self.chunks_from(log_index)
             .next()
             .filter(|chunk| chunk.first_index <= log_index)
     }
 
-    /// Registers the chunk that is stored in the log entry `entry`. The chunk must either begin at the address
-    /// `uncleaned`, or replace whole older chunks. Returns false for any other chunk, because that chunk was planned
-    /// from an outdated state.
+    /// Registers the chunk of copied records that is stored in the log entry `entry`. Returns false if the chunk was
+    /// planned from an outdated state. A valid chunk covers a range of entries that either begins at `uncleaned`, or
+    /// replaces whole older chunks.
     pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
         let Chunk {
             first_index,

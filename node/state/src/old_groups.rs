@@ -132,10 +132,10 @@ impl GroupState {
             }
         }
         if self.done.len() as u64 > 2 * GROUP_WINDOW {
-            // Remove the offsets of deleted records from `done`, except the highest offset. Otherwise `done` could grow
-            // without limit. One old unacknowledged record is enough to keep `next_offset` from advancing. Meanwhile,
-            // later records are acknowledged and added to `done`, and newer records with the same keys then delete
-            // them.
+            // Keep `done` from growing without limit: remove the offsets of deleted records, except the highest.
+            //
+            // Such offsets pile up when one old unacknowledged record holds back `next_offset`, while later records are
+            // acknowledged and then replaced by newer records with the same keys.
             let highest = self.highest_reached_offset();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));

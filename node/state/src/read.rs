@@ -15,9 +15,11 @@ use wiber_protocol::lanes::LaneList;
 use crate::{ChoiceLimits, Consumer, DeliveryPlan, EntryNoteLookup, Key, State, Stream, Topic};
 
 impl State {
-    /// Returns whether this node's log contains all records that the state lists. Right after a node installs a
-    /// snapshot, some records are missing. They arrive as copies, in chunks that later log entries contain. The node
-    /// must not answer reads until it has applied those entries.
+    /// Returns whether this node's log contains all records that the state lists. If not, the node must not answer
+    /// reads.
+    ///
+    /// Records are missing right after the node installs a snapshot. Later log entries bring copies of them, so the gap
+    /// closes when the node has applied those entries.
     pub fn has_all_records(&self) -> bool {
         self.upkeep
             .cut_entry
@@ -48,9 +50,11 @@ impl State {
             .min()
     }
 
-    /// Checks whether the leader must write the cluster time to the log. If so, returns the name of one stream whose
-    /// messages expire by cluster time. Otherwise returns `None`. `time_us` is the cluster time as the leader measures
-    /// it, and `clock_ms` is the replicated clock at the same moment.
+    /// Returns `Some` if the leader must write the cluster time to the log. The value is the name of one stream that
+    /// needs that time, because its messages expire by it.
+    ///
+    /// `time_us` is the cluster time as the leader measures it, and `clock_ms` is the replicated clock at the same
+    /// moment.
     pub fn stream_needing_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
         self.topics.any_aging_by_cluster_time().filter(|_| {
             !self
@@ -60,7 +64,8 @@ impl State {
         })
     }
 
-    /// Looks up the `EntryNote` of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
+    /// Looks up the data needed to compute the offsets and Lamport times of a log entry's records. If the entry is
+    /// deleted, uses the oldest remaining entry instead.
     pub fn entry_note(&self, log_index: u64) -> EntryNoteLookup {
         self.index.entry_note(log_index, self.lamport)
     }

@@ -28,8 +28,9 @@ pub struct LogOptions {
     /// Whether opening fails if the folder contains no log. Set this if the node had a log before, because a new, empty
     /// log would silently lack the node's vote.
     pub must_exist: bool,
-    /// A function that extracts the term from a saved vote. No entry in the log has a higher term than the vote. So
-    /// when the terms of lost entries are unknown, a [`LostTail`] uses the vote's term as their upper bound.
+    /// A function that extracts the term from a saved vote. When the log has lost entries and their terms are unknown,
+    /// [`LostTail`] uses the vote's term as an upper bound. That is safe, because no entry has a higher term than the
+    /// vote.
     pub term_of_vote: fn(&[u8]) -> u64,
     /// Speeds up opening: entries below this index are not checked. They must all be committed.
     ///

@@ -224,8 +224,8 @@ impl Log {
             .unwrap_or(0))
     }
 
-    /// Clears the saved lost tail, so that later openings no longer report it in [`Recovered::lost`]. This takes effect
-    /// only after all earlier appends are on disk.
+    /// Forgets that the log has lost its newest entries, so that [`Recovered::lost`] no longer reports the loss when
+    /// the log is opened. This takes effect only after all earlier appends are on disk.
     pub fn settle_lost_tail(&self, done: Done) {
         self.queue_command(done, |_, done| Task::SettleLostTail { done });
     }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageTrace {
-    /// `null` if the requested message does not exist. If the request names no message, `null` means that no message has a
-    /// complete trace.
+    /// The message, or `null` if it does not exist. If the request did not ask for a specific message, `null` means
+    /// that no message has a complete trace.
     pub message: Option<FollowedMessage>,
     pub way: MessageWay,
     /// If this message's trace is incomplete, the closest message with a complete trace.
@@ -42,7 +42,7 @@ pub struct FollowedMessage {
     pub next: Option<u64>,
 }
 
-/// The steps of a message. Times are microseconds since a node received it.
+/// The steps that a message went through in the cluster. Times are in microseconds since a node received the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageWay {

@@ -32,13 +32,14 @@ pub(super) struct Session {
     pub port: Arc<Port>,
     pub mailbox: Arc<Mailbox>,
     login: OnceLock<(User, RegisteredSocket)>,
-    /// Nothing is delivered while this lock is held. So an answer and the change that it reports take effect together.
+    /// Nothing is delivered to the client while this lock is held. So no message can come between a change of this
+    /// state and the answer that reports the change.
     state: Mutex<State>,
 }
 
 struct State {
-    /// Cancelling this token stops the socket from being evicted as unauthenticated. The first `connect` command takes
-    /// it out of the `Option`, and cancels it if the client's JWT has a valid signature.
+    /// Cancelling this token marks the socket as authenticated, so that it is no longer evicted for lack of a login.
+    /// The first `connect` command takes the token, and cancels it if the client's JWT has a valid signature.
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,
@@ -72,9 +73,9 @@ impl Session {
                 .map_err(Refusal::for_connection),
             (Some((user, seat)), request) => self.serve_request(user, seat, id, request).await,
             (None, _) if self.state.lock().verified.is_some() => Err(Refusal::CONNECT_OUT_OF_ORDER),
-            // `connect` has failed, and this command was sent after it: some SDKs subscribe before `connect` is
-            // answered. Answer with an error and keep the socket open, because closing it would keep these SDKs from
-            // fetching a new token.
+            // This command follows a `connect` that has failed. Some SDKs subscribe without waiting for the answer to
+            // `connect`. Answer with an error, but keep the socket open: if it closed, these SDKs would not fetch a new
+            // token.
             (None, _) => Err(Refusal::EXPIRED_TOKEN),
         };
         match done {

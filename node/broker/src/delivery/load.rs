@@ -73,9 +73,10 @@ impl Replica {
         Ok(loaded)
     }
 
-    /// Reads the first records of `offsets`: at least one record, and up to about `max_bytes`. Returns one item for
-    /// each offset that was read, with `None` for a deleted record. A deleted record that is being redriven is rebuilt
-    /// from its dead letter instead.
+    /// Reads records from the start of `offsets`: at least one, and up to about `max_bytes`. Returns one item for each
+    /// offset that was read, with `None` for a deleted record.
+    ///
+    /// If a dead job is being retried and its record is deleted, the record is rebuilt from the job's dead letter.
     pub(crate) async fn load(
         &self,
         key: &Key,

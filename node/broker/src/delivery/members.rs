@@ -23,9 +23,9 @@ use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
 
-/// The pause before a record is sent for its last attempt. Some members leave as soon as their previous acknowledgement
-/// is confirmed, and the pause lets them leave first. Otherwise the record would use up its last attempt on a leaving
-/// member, and become a dead letter without being processed.
+/// The pause before a record's last delivery attempt, so that a member that is about to leave can leave first.
+/// Otherwise the last attempt could go to that member, and the record would become a dead letter without being
+/// processed. Some members leave as soon as their previous acknowledgement is confirmed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
 /// How long a member pauses after an unreadable record. Before log format 4, the record is redelivered at once, so the
 /// member would otherwise retry in a tight loop.
@@ -53,7 +53,8 @@ pub struct Membership {
     pub(crate) may_be_known: bool,
     /// The delivery numbers of the client's nacks that this node has not applied yet.
     nacked: BTreeSet<u64>,
-    /// The number of the last delivery that the client keeps after it has called `stop`. `u64::MAX` until then.
+    /// After the client has called `stop`: the number of the last delivery that it keeps. Later deliveries go back to
+    /// the group. `u64::MAX` before `stop`.
     taken: u64,
     /// The task that keeps extending the deadlines of the member's records, if the client has asked for that.
     holding: Option<AbortOnDropHandle<()>>,
@@ -149,9 +150,10 @@ impl Membership {
             .post(&self.key, WorkAction::Drain { token: self.token });
     }
 
-    /// Stops further deliveries, and returns to the group the records that were delivered after the receipt `after`. If
-    /// `after` is `None`, all records are returned to the group. Their deliveries do not count as attempts. The result
-    /// is `false` if the receipt belongs to another group.
+    /// Stops further deliveries, and gives back the records that were delivered after the one with the receipt `after`.
+    /// If `after` is `None`, gives back all records. These deliveries do not count as attempts.
+    ///
+    /// Returns `false` if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         let receipts = self.replica.receipts(&self.key.topic, &self.key.name);
         let Some(taken) = after.map_or(Some(0), |text| Some(receipts.parse(text)?.delivery)) else {
@@ -161,9 +163,9 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.build_answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Queue the `Drain`, which stops further deliveries, after the actions that return the records to the group.
-        // Before log format 4, each returned record allows one more delivery to the member. So a `Drain` that was
-        // queued first would be undone.
+        // Return the records to the group first, and only then queue the `Drain` that stops deliveries to this member.
+        // The order matters before log format 4: there, each returned record allows one more delivery, which would undo
+        // an earlier `Drain`.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members
@@ -194,8 +196,8 @@ impl Membership {
         self.local.sent.load(Relaxed).min(self.taken)
     }
 
-    /// Builds an answer with `verdict` for some of the member's held deliveries. `is_meant` is called with each
-    /// delivery's number, and returns whether to include that delivery.
+    /// Builds one action for each selected delivery that the member holds, which answers it with `verdict`. `is_meant`
+    /// selects the deliveries by their numbers.
     fn build_answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key);

@@ -11,8 +11,8 @@ use wiber_protocol::rpc::PublishOutcome;
 
 use crate::replica::{Replica, leader::Leader};
 
-/// A connection remembers its newest message for at most this many topics. At the limit, it evicts the oldest entry,
-/// and merges that entry's Lamport time into `of_other_topics`.
+/// Maximum number of topics for which a connection remembers its newest message. At the limit, the oldest topic is
+/// dropped, and its Lamport time is merged into `of_other_topics`.
 const MAX_TOPICS: usize = 64;
 
 /// The writes of one connection that this node has forwarded to the leader.
@@ -23,7 +23,8 @@ pub struct OwnWrites(Mutex<Writes>);
 struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
-    /// The highest Lamport time that was evicted from `messages`. Reads of any topic wait until it is applied.
+    /// The highest Lamport time among the entries that were dropped from `messages`. Their topics are no longer known,
+    /// so every read waits until this time is applied.
     of_other_topics: Option<u64>,
     needs_read_index: bool,
 }
@@ -61,16 +62,16 @@ impl OwnWrites {
         }
     }
 
-    /// Records a write that will not be passed to `remember`. On a follower, the connection's next read then waits for
-    /// the read index, so that the read sees this write.
+    /// Notes a write whose log position will not be known. On a follower, the connection's next read then waits until
+    /// the node has caught up with the leader, so that the read sees this write.
     pub(crate) fn expect_change(&self, replica: &Replica) {
         if matches!(replica.leader(), Leader::Other { .. }) {
             self.0.lock().needs_read_index = true;
         }
     }
 
-    /// Waits for the read index if this connection has made a write whose result had no log position. The next read
-    /// then sees that write.
+    /// Makes the next read see this connection's writes whose log position is unknown. If there is such a write, waits
+    /// until this node has applied everything that the leader has committed.
     pub(crate) async fn await_changes(&self, replica: &Replica) {
         if std::mem::take(&mut self.0.lock().needs_read_index) {
             // Ignore a failure, because local reads must also work without a leader.

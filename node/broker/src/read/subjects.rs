@@ -14,7 +14,8 @@ use crate::{
     replica::Replica,
 };
 
-/// One step visits at most this many subjects or records, and fewer with costly filters.
+/// A search examines at most this many subjects or records before it releases the state's lock, and fewer if its
+/// filters are costly.
 const MAX_VISITS_PER_STEP: usize = 4_096;
 
 impl Replica {

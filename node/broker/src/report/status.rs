@@ -229,9 +229,9 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Show this warning on followers too, because the leader might not know that the backup is missing. A node
-        // learns about missing backups when it joins the cluster, unless it runs an older release at that time. A node
-        // that joined with an older release can later become the leader.
+        // Show this warning on followers too, because the leader might not know that the backup is missing. Nodes learn
+        // that when they join the cluster, and the leader may have joined with an older release that did not support
+        // it.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),
@@ -444,8 +444,8 @@ impl StatusSource for StatusBoard {
                 .await_read_index()
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
-            // Report a learner (a member without a vote) as not ready. In a rolling restart, the supervisor stops the
-            // next node as soon as this node is ready. From then on, the cluster needs this node's vote for a majority.
+            // A member that cannot vote yet is not ready. In a rolling restart, the supervisor stops the next node as
+            // soon as this one is ready, and the cluster then needs this node's vote for a majority.
             let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;
             if voter_sets
                 .first()

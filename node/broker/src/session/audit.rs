@@ -25,8 +25,8 @@ pub(super) struct PendingAudit {
 }
 
 impl Session {
-    /// Begins the audit line of a request. A port need not call this for changes of topics, groups, streams and
-    /// consumers, because the session audits those changes itself.
+    /// Begins the audit line of a request. Callers can skip this for changes to topics, groups, streams and consumers,
+    /// because the session audits those changes itself.
     pub fn audit(&self, action: &'static str, object: &str) -> Entry {
         let actor = Actor {
             user: Some(self.user().unwrap_or("-").to_owned()),

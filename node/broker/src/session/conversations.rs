@@ -160,7 +160,7 @@ impl ConversationExtent {
         })
     }
 
-    /// Returns the extent of a conversation, and how far its two people have read. `None` for an unknown topic.
+    /// Returns a conversation's offsets, and how far each of its two people has read. `None` for an unknown topic.
     async fn with_markers(replica: &Replica, name: &str) -> Result<Option<(Self, [u64; 2])>, FetchError> {
         let mut missed = None;
         loop {

@@ -28,9 +28,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
 const PERIODS_BEFORE_WARNING: u32 = 5;
-/// How long after its start a node waits for voters with an older release to be upgraded. An older release cannot
-/// report its `cluster.yaml`. After this time, the node applies a shorter retention without those voters' answers,
-/// because waiting longer could fill the disks.
+/// How long after its start a node holds back a shorter retention because some voters run an older release. Such voters
+/// cannot report their `cluster.yaml`, so their retention is unknown. After this time, the node applies the shorter
+/// retention anyway, because waiting longer could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_CLUSTER_AGE_MS: u64 = 86_400_000;

@@ -96,8 +96,9 @@ impl LogFormat {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
 
-    /// Returns whether the cluster is new: its log has no records, and has not yet switched to the initial format
-    /// `first`. After a restart, this can wrongly return true until [`Self::has_applied_own_term`] is true.
+    /// Returns whether the cluster is new: its log has no records, and has not yet switched to the format for new
+    /// clusters (`self.first`). After a restart, the result can wrongly be true until [`Self::has_applied_own_term`] is
+    /// true.
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
@@ -157,7 +158,7 @@ impl LogFormat {
 
     /// Returns the error text for a client whose record needs the log format `format`.
     pub(crate) fn refusal(&self, format: u32) -> String {
-        // From `JOBS_FORMAT` on, a request never triggers the switch. An operator must do it.
+        // A request never makes the cluster switch to `JOBS_FORMAT` or a later log format. An operator must do that.
         if format >= JOBS_FORMAT {
             let obstacle = self
                 .blocking_member(format)
@@ -209,8 +210,8 @@ impl LogFormat {
             if self.blocking_member(format).is_some() {
                 return Switch::Blocked;
             }
-            // Switch a new cluster directly to its founding format, even if this request needs only a lower format. The
-            // periodic task normally makes that switch, but a request can arrive before the task runs.
+            // A new cluster goes straight to its configured initial log format, even if this request needs only a lower
+            // one. A periodic task normally makes that switch, but a request can arrive before the task runs.
             let (format, cause) = match self.minimum_required_format() {
                 (first, SwitchCause::Founding) if first > format => (first, &SwitchCause::Founding),
                 _ => (format, cause),

@@ -121,8 +121,8 @@ impl Stamper {
         }
     }
 
-    /// Creates the acknowledgement record that begins a finish (an acknowledgement and further messages in one commit).
-    /// The job's results must follow this record in the same atomic batch.
+    /// Creates the record that acknowledges a job in the same commit as the job's results. The results must follow this
+    /// record in the same atomic batch.
     pub fn finish_record(&self, key: &Key, receipt: Receipt) -> Record {
         let mut record = self.work_op(
             key,
@@ -148,7 +148,7 @@ impl Stamper {
         }
     }
 
-    /// Creates a record that has only its topic and its stamps.
+    /// Creates a record for `topic` with this node's id and the timestamps. All other fields have their defaults.
     pub(crate) fn stamped(&self, moment: &Moment, topic: Arc<str>) -> Record {
         Record {
             topic,

@@ -34,7 +34,8 @@ pub(super) struct Head {
     pub writer: Option<Writer>,
     /// A heartbeat counter, which rises as long as the writer runs.
     pub beat: u64,
-    /// The writer counts as stopped if `beat` does not change for this long. Older writers do not set this field.
+    /// The backup's writer counts as stopped if its heartbeat counter `beat` does not change for this many seconds.
+    /// Older writers do not set this field.
     pub silence_s: Option<u8>,
     #[serde(flatten)]
     pub extent: Extent,
@@ -66,8 +67,8 @@ pub(super) struct Parts {
     pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
-    /// True if the writer knew of a possible gap between the stored pieces and this base, for example because the
-    /// cluster had already deleted entries.
+    /// True if log entries might be missing between the stored log files and this base backup, as far as its writer
+    /// knew. For example, the cluster had already deleted them.
     pub follows_gap: bool,
 }
 
@@ -88,13 +89,13 @@ pub(super) struct Range {
 #[derive(Clone, Debug)]
 pub(super) struct Catalog {
     pub cluster_id: ClusterId,
-    /// The complete bases, with the key and the size of each file.
+    /// The complete base backups, with the key and the size of each of their files.
     pub bases: BTreeMap<Moment, BTreeMap<String, u64>>,
     pub pieces: BTreeSet<ListedPiece>,
-    /// The files of bases that have no [`PARTS`], and files that were being written.
+    /// Unfinished files: those that were being written, and those of base backups that have no [`PARTS`] file.
     pub leftovers: Vec<String>,
     pub extent: Extent,
-    /// A running writer updates the head file at most this many seconds after the backup's newest moment.
+    /// How far the backup's recorded end time can lag, in seconds, while the program that writes the backup is running.
     pub silence_s: Option<u8>,
 }
 
@@ -193,7 +194,8 @@ impl Catalog {
         catalog
     }
 
-    /// Returns the key of a base's part, counted from 1, or of its [`PARTS`].
+    /// Returns the key of one file of a base backup. `part` is the file's number, from 1. `None` stands for [`PARTS`],
+    /// the list of these files.
     pub(super) fn base_key(cluster_id: ClusterId, base: Moment, part: Option<usize>) -> String {
         let file = part.map_or_else(|| PARTS.to_owned(), |number| format!("{number:06}"));
         format!("{cluster_id}/base/{:020}-{}/{file}", base.index, base.time_us)
@@ -207,8 +209,8 @@ impl Catalog {
         self.bases.keys().next_back().copied()
     }
 
-    /// Removes a base from the catalog, and returns the keys of its files. [`PARTS`] comes first, so that it is deleted
-    /// before the parts.
+    /// Removes a base backup from the catalog, and returns the keys of its files. The file [`PARTS`], which lists the
+    /// others, comes first so that it is deleted first.
     pub(super) fn remove_base(&mut self, base: Moment) -> Vec<String> {
         self.bases
             .remove(&base)
@@ -223,7 +225,8 @@ impl Catalog {
         self.pieces.extract_if(.., has_key).next()
     }
 
-    /// Compares the listed files of a base with its [`PARTS`], and returns what is wrong.
+    /// Checks that all files of a base backup exist and are large enough, by comparing them with its [`PARTS`] file.
+    /// Returns a description of the first problem.
     pub(super) fn find_base_fault(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
         let (key, files) = (
             |part| Self::base_key(self.cluster_id, base, part),
@@ -249,8 +252,8 @@ impl Catalog {
         }))
     }
 
-    /// Returns `(key, size)` for the files of `base` and the pieces after it, sorted by key. Skips the first `skipped`
-    /// files, and returns at most `count`.
+    /// Returns `(key, size)` for the files of the base backup `base` and the log files after it, sorted by key. Skips
+    /// the first `skipped` files, and returns at most `count`.
     pub(super) fn needed_files(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
         let files = self.bases.get(&base).cloned().unwrap_or_default();
         let pieces = self
@@ -265,9 +268,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the time of the backup's last moment if `us` is at most `silence_s` seconds after it. Otherwise returns
-    /// `None`. While a cluster is idle, the writer records the current time only periodically, so a time this recent
-    /// can be missing although the backup is complete.
+    /// Returns the time at which the backup ends, if `us` is at most `silence_s` seconds later. In that case the backup
+    /// can be complete although it does not reach `us`: while the cluster is idle, the backup's end time is updated
+    /// only periodically.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -275,7 +278,7 @@ impl Catalog {
             .then_some(end_us)
     }
 
-    /// Returns the pieces that continue the log after `index`, up to the first gap.
+    /// Returns the backup's log files that continue the log after `index`, up to the first gap.
     pub(super) fn contiguous_pieces(&self, mut index: u64) -> impl Iterator<Item = ListedPiece> {
         let pieces = self.pieces.iter().copied();
         let steps = pieces.map_while(move |piece| {
@@ -286,14 +289,14 @@ impl Catalog {
         steps.flatten()
     }
 
-    /// Returns the last moment that can be restored from `base` and the pieces after it.
+    /// Returns the latest point in time that can be restored from the base backup `base` and the log files after it.
     pub(super) fn last_restorable_moment(&self, base: Moment) -> Moment {
         let last = self
             .contiguous_pieces(base.index)
             .last()
             .map_or(base, |piece| piece.end);
-        // If the head file names the same last entry, prefer the head's time. That time is later than the piece's time
-        // if the cluster has been idle since.
+        // The head file, which describes the whole backup, can name the same last entry with a later time. The cluster
+        // has then been idle since that entry, so use the later time.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
@@ -316,7 +319,7 @@ impl Catalog {
         ranges
     }
 
-    /// Returns the newest moment that the backup has ever had.
+    /// Returns the newest point in time that the backup has ever reached.
     pub(super) fn end(&self) -> Option<Moment> {
         let pieces = self.pieces.iter().map(|piece| piece.end);
         pieces
@@ -325,12 +328,12 @@ impl Catalog {
             .max()
     }
 
-    /// Returns the bases and the pieces that are not needed to restore any moment from `since_us` on.
+    /// Returns the base backups and the log files that are not needed to restore to any time from `since_us` on.
     pub(super) fn outdated_files(&self, since_us: i64) -> (Vec<Moment>, Vec<ListedPiece>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // If the pieces after the chosen base end before `since_us`, that base cannot restore any moment from
-        // `since_us` on. Keep the first base after the gap instead, if one exists.
+        // The chosen base backup is useless if the log files after it have a gap before `since_us`. In that case, keep
+        // the first base backup after the gap instead, if there is one.
         if let Some(end) = kept
             .map(|base| self.last_restorable_moment(base))
             .filter(|end| end.time_us < since_us)

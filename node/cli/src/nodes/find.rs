@@ -1,4 +1,4 @@
-//! Finds the cluster if the command line names none.
+//! Finds the cluster to connect to when the command line does not specify one.
 
 use std::{
     env,

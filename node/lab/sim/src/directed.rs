@@ -140,8 +140,8 @@ pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     }
 }
 
-/// Lets a bare majority commit an entry, and damages the entry on a follower that has not learned of the commit. Then
-/// keeps the nodes with an intact copy down for a while.
+/// Damages a committed entry on a follower that does not know yet that it is committed. Only a bare majority has the
+/// entry. The nodes with an intact copy are then kept down for a while.
 pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     let Some((leader, others)) = leader_and_others(cluster, dice).filter(|_| cluster.may_lose_a_node())
     else {
@@ -189,8 +189,9 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     cluster.network.unblock_all();
 }
 
-/// Simulates an operator who restarts a node with `--give-up-entry` when the node waits for a permanently lost member.
-/// Giving up the entry is safe here: a power failure tore its write, so it was never acknowledged.
+/// Simulates an operator who unblocks a node with `--give-up-entry`. Such a node cannot tell whether a damaged entry at
+/// the end of its log was committed, and waits for a member that is lost for good. Dropping the entry is safe here: a
+/// power failure interrupted its write, so it was never acknowledged.
 pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     let doubt = |host: &Arc<Host>| host.replica()?.tail_in_doubt();
     loop {

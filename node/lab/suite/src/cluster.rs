@@ -246,8 +246,8 @@ impl Cluster {
 
     fn kill_all(&mut self) {
         for pid in self.pids() {
-            // Ignore the error. `forget` only keeps the guard's shell from killing a later process with the same id. It
-            // fails only if that shell has ended, and an ended shell kills nothing.
+            // `forget` tells the watchdog shell not to kill this process id, which a later process could reuse. Ignore
+            // an error: it means that the shell has ended, and so will kill nothing.
             drop(self.guard.forget(pid));
         }
         self.launcher.kill_all();

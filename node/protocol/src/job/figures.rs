@@ -11,7 +11,7 @@ pub const FIGURE_SERIES: [(u64, u64); 3] = [(10_000, 60), (120_000, 30), (1_800_
 /// `MAX_NAMES` rows in total. All further job names of the queue share one row.
 pub const MAX_NAMES_OF_QUEUE: usize = 64;
 pub const MAX_NAMES: usize = 256;
-/// Once the cluster has this many rows of figures, it keeps no figures for additional queues.
+/// Maximum number of rows of job statistics in the cluster. At this limit, additional queues get no statistics.
 pub const MAX_FIGURE_ROWS: usize = 320;
 /// A queue remembers this many changes of its workers' version, and forgets older ones.
 pub const MAX_VERSION_MARKS: usize = 24;
@@ -52,8 +52,8 @@ pub struct NameFigures {
     pub name: Option<String>,
     /// Whether this row sums up the names that did not get a row of their own.
     pub others: bool,
-    /// The last ten minutes in buckets of 10 seconds, the last hour in 2 minutes, and the last day in 30 minutes.
-    /// Each series is sorted by time, reaches up to now, and leaves out empty buckets.
+    /// Three series: the last ten minutes in 10-second buckets, the last hour in 2-minute buckets, and the last day in
+    /// 30-minute buckets. Each series is sorted by time, reaches up to now, and leaves out empty buckets.
     pub series: [Vec<Bucket>; 3],
 }
 

@@ -30,8 +30,11 @@ def _queue_of(declaration: bytes) -> str:
 
 
 def by(declaration: bytes, who: Literal["use", "declare", "reader"]) -> bytes:
-    """Adds `--by` to a declaration. `who` selects which settings the cluster applies. `use` (the default) applies
-    the settings that changed in the code, `declare` applies all, and `reader` applies none.
+    """Adds `--by` to a queue declaration. The option tells the cluster which of the declared settings to apply:
+
+    - `use` (the default): only those that changed in the application's code.
+    - `declare`: all of them.
+    - `reader`: none.
     """
     return b"%b --by %b\n" % (declaration.rstrip(), who.encode())
 
@@ -47,8 +50,9 @@ class Declarations:
     async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
         """Declares a queue, unless it is declared already.
 
-        With `trust`, also checks that the queue still exists if the last check is at least `trust` seconds old.
-        A `PUBLISH` needs this check: on a deleted queue, it would create a plain topic that keeps done jobs.
+        `trust` is the number of seconds for which a declared queue is assumed to exist. After that time, checks
+        again that it does. A `PUBLISH` needs this check: if the queue was deleted, the command would create a
+        plain topic, which never deletes done jobs.
         """
         known = self._known.get(declaration)
         declared = self._known[declaration] = known or _Declared()
@@ -75,7 +79,9 @@ class Declarations:
         self._known.pop(declaration, None)
 
     def forget_queue(self, declaration: bytes) -> None:
-        """Forgets all finished declarations of the same queue, because it was deleted."""
+        """Call this when the queue of `declaration` was deleted. Forgets all declarations of that queue, except
+        those that are still in progress.
+        """
         for other, declared in list(self._known.items()):
             if not declared.pending and _queue_of(other) == _queue_of(declaration):
                 del self._known[other]

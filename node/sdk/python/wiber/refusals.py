@@ -1,5 +1,5 @@
-"""Decides how a worker reacts when the cluster refuses the messages that are committed with a finish or a step. The
-rules are the same for finishes and steps.
+"""Decides how a worker reacts when the cluster refuses messages that a handler publishes. These messages are
+committed together with the job's completion or with one of its steps, and the rules are the same for both.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ def lacks_room(error: WiberError) -> bool:
 def is_hopeless(error: WiberError) -> bool:
     """Returns whether a retry cannot succeed.
 
-    This includes `OutcomeUnknown`. Finishes and steps are safe to repeat, so they raise that error only when a
-    message id has expired.
+    `OutcomeUnknown` counts as hopeless too. Requests that complete a job or store a step are safe to repeat, so
+    they raise that error only once a message id has expired.
     """
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
 

@@ -60,17 +60,22 @@ export interface Asking {
   /** The number of final lines. */
   count?: number;
   /**
-   * Whether the commands change state. If so, an unanswered attempt could still take effect, and a request that
-   * then fails throws `OutcomeUnknown`. A refusal whose code is listed in `final` rules out such an effect, and is
-   * thrown as it is.
+   * Whether the commands change state. If so, an attempt that got no answer could still take effect. When the
+   * request fails after such an attempt, it throws `OutcomeUnknown`.
+   *
+   * The exception is an error whose code is listed in `final`. That error proves that no attempt took effect, so it
+   * is thrown unchanged.
    */
   changes?: boolean;
   final?: string[];
   /** The declarations of the queues that the commands need. */
   needs?: (string | undefined)[];
-  /** Whether the commands add jobs to the queues in `needs`. A deleted queue is then declared again. */
+  /** Whether the commands add jobs to the queues in `needs`. If so, a queue that has been deleted is declared again. */
   stores?: boolean;
-  /** Treats the commands as reads, so that a failure does not revoke the connection. */
+  /**
+   * Treats the commands as reads. An unanswered read is harmless, so the client does not tell the cluster to refuse
+   * further commands from its connection.
+   */
   reads?: boolean;
   /** If a node fails with an error that contains this text, the request throws `Unavailable` instead of retrying. */
   failsAt?: string;
@@ -90,8 +95,8 @@ export type Asker = Pick<Cluster, "ask" | "hasRecords">;
 export class Cluster {
   id = "";
   /**
-   * The user name and the configured addresses. A step can commit jobs from another client's queue only if both
-   * clients have the same identity.
+   * Identifies the user and the cluster: the user name and the configured addresses. A job's step can enqueue jobs
+   * through another client only if both clients have the same identity.
    */
   readonly identity: string;
   readonly subscriptions = new Set<{ close(): void }>();
@@ -139,8 +144,8 @@ export class Cluster {
   }
 
   /**
-   * Whether only a different cluster has answered for `STRANDED_MS`, without the majority that would let the client
-   * switch to that cluster.
+   * Whether the client is stuck between two clusters: for `STRANDED_MS`, its own cluster has not answered, and a
+   * different one has. That cluster answers at too few addresses for the client to switch to it.
    */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
@@ -241,16 +246,16 @@ export class Cluster {
   }
 
   /**
-   * Marks `connection` as lost if `error` shows that the failed change could still take effect. The connection is
-   * then revoked before the next change.
+   * Remembers `connection` if `error` shows that a failed command on it could still take effect. Before the client
+   * sends its next change, it tells the cluster to refuse all commands from that connection.
    */
   noteFailure(connection: Connection, error: unknown): void {
     if (error instanceof NodeFailed && error.mayBeDone && connection.name) this.#lost.add(connection.name);
   }
 
   /**
-   * Makes the cluster refuse all further commands from the lost connections. If this fails, the caller must not
-   * send its change. A cluster before log format 5 revokes nothing.
+   * Makes the cluster refuse all further commands from the connections on which a change got no answer. If this
+   * fails, the caller must not send its next change. Before log format 5, this has no effect.
    */
   async revokeLost(via: Connection): Promise<void> {
     const revoke = async () => {
@@ -450,9 +455,9 @@ export class Cluster {
       );
     const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
     if (this.id) {
-      // Also switch if a majority of the last known members now belongs to one new cluster. The vote above requires a
-      // majority of all known addresses. Those include former members, which never answer and so could block the switch
-      // to a restored cluster.
+      // Also switch if a majority of the last known members now belongs to one new cluster. The vote above is not
+      // enough, because it needs a majority of all known addresses. Former members are among those and never answer, so
+      // they could block the switch to a restored cluster.
       const moved = votes.filter((vote) => this.#members.includes(vote.address));
       if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
       return;

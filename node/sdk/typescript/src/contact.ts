@@ -8,14 +8,14 @@ import type { Connection } from "./connection.js";
 import { GROUP, line } from "./line.js";
 
 /**
- * The minimum time between two confirmations. Confirming more often is unnecessary, because the node treats any job
- * that it delivers within 5 ms of a confirmation as confirmed.
+ * The minimum time between two confirmations that jobs have arrived. More frequent ones are unnecessary, because a
+ * confirmation also covers every job that the node delivers within 5 ms of it.
  */
 const CONFIRMED_MS = 4;
 /**
- * A worker counts as stalled if its event loop has not run for this long. A healthy worker's loop runs at least
- * twice a second, to send pings. The node waits at least 2 s before it takes back an unconfirmed job, and this
- * limit is shorter than that.
+ * A worker counts as stalled if its event loop has not run for this long. The value lies between two bounds: a
+ * healthy loop runs at least every 0.5 s to send pings, and the node waits at least 2 s before it takes back an
+ * unconfirmed job.
  */
 export const STALL_MS = 1_500;
 

@@ -28,8 +28,10 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
     return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
   }
   const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
-  // If the library generated the id for this call, only a retry of this call can have stored the same id. So do not
-  // report that as a duplicate. For a job without a delay, the serial is twice the offset.
+  // Do not report a duplicate if the library generated the id for this call: only a retry of this call can have stored
+  // that id.
+  //
+  // The offset is derived from the job's serial number, which is twice the offset unless the job is delayed.
   const offset = serial % 2 === 0 ? serial / 2 : undefined;
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }

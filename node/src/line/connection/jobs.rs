@@ -86,8 +86,9 @@ impl Reader<'_> {
             Err(wrong) if has_verb("FAIL") => {
                 return continue_if_sent(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
-            // End the connection after any other invalid write. Messages may follow a `DONE` or a `STEP`. If the node
-            // read on, it would store those messages as separate publishes.
+            // Close the connection after an invalid job command, except for `FAIL` above. A `DONE` or a `STEP` can be
+            // followed by messages that belong to it. If the node read on, it would store those messages as separate
+            // publishes.
             Err(wrong) => return Box::pin(self.close_with_error(wrong.error)).await,
             Ok(write) => write,
         };

@@ -94,8 +94,8 @@ impl State {
         }
     }
 
-    /// Finds the first sealed segment that has records of matching topics, and returns these topics. The search starts
-    /// at the segment whose first log index is `segment`.
+    /// Returns the topics that match `pattern` in one sealed segment: the first that has records of any such topic. The
+    /// search starts at the segment whose first log index is `segment`.
     fn ranges_from(&self, pattern: &Pattern, segment: u64) -> Vec<(Arc<str>, SegmentRange)> {
         let mut segment_ranges: Vec<(Arc<str>, SegmentRange)> = Vec::new();
         for (name, topic) in self

@@ -22,8 +22,8 @@ use crate::{
     now::Now,
 };
 
-/// The maximum downtime that can stay uncounted. When more has built up, the leader writes the current cluster time to
-/// the log. Applying that entry counts the downtime.
+/// How much downtime the replicated state may be unaware of. Above this limit, the leader writes the current cluster
+/// time to the log. When the state applies that entry, it adds the missing downtime to its total.
 const MAX_UNCOUNTED_DOWNTIME_MS: i64 = 50;
 /// If the reported cluster time is more than this much earlier than the state expects, the state concludes that the
 /// clock was set back.
@@ -43,8 +43,8 @@ pub(crate) struct ClusterTime {
     /// The index of the first log entry whose messages were dated by an unsynchronised clock. The dates from this entry
     /// on still need to be corrected.
     unsure_index: Option<u64>,
-    /// The last term that had messages dated by an unsynchronised clock. `term_index` is the first log entry with such
-    /// messages in that term. `term_ms` is the replicated clock at that entry.
+    /// The last Raft term in which messages got their dates from an unsynchronised clock. The next two fields describe
+    /// the first such log entry of that term: its index, and the replicated clock at that entry.
     unsure_term: u64,
     term_index: u64,
     term_ms: u64,
@@ -74,8 +74,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Only a tick can show this.
-    /// Any other record can have an old timestamp just because it waited a long time for its commit.
+    /// Lowers `lead_ms` if cluster time was set back. Only the leader's `tick`, a record that reports the current time,
+    /// can show that. Any other record can have an old timestamp just because it waited a long time for its commit.
     pub(crate) fn apply_tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = record_lead_bounds_ms(tick, clock_ms);
         if self
@@ -86,9 +86,10 @@ impl ClusterTime {
         }
     }
 
-    /// Returns the total downtime before `record` arrived. The latest outage is not counted until the current term has
-    /// a record from a synchronised node. Until then, this function estimates that outage from the timestamp of
-    /// `record`, and adds it.
+    /// Returns the cluster's total downtime before `record` arrived.
+    ///
+    /// The stored total includes the latest outage only once the current term has a record from a node with a
+    /// synchronised clock. Until then, the outage is estimated from the timestamp of `record`.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
         let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
         let unknown_ms = known_ms.map(|ms| {
@@ -160,11 +161,12 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // Count no downtime in the two remaining cases:
+            // Downtime shows as growth of the lead (cluster time minus the replicated clock). Count none in the two
+            // remaining cases:
             //
-            // - There is no earlier lead (cluster time minus the replicated clock) to compare with.
-            // - The earlier lead came from an unsynchronised clock in this same term. A change of the lead then shows
-            //   that clock's error, not an outage.
+            // - There is no earlier lead to compare with.
+            // - The earlier lead came from an unsynchronised clock in this same term. A change then shows that clock's
+            //   error, not an outage.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);

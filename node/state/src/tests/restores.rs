@@ -394,8 +394,8 @@ fn a_restored_topic_is_like_its_original_and_runs_the_same_jobs() {
     assert!(results.into_iter().flat_map(|(_, ran)| ran).sum::<usize>() > 20);
 }
 
-/// With this seed, the `keep_done` of a redriven or dropped dead letter is over, but the letter's deletion waits for
-/// the next full second.
+/// This seed creates a dead letter that is overdue for deletion but still stored. The letter was retried or dropped,
+/// and its `keep_done` time has passed, but deletions happen only at full seconds.
 #[test]
 fn what_comes_back_does_not_depend_on_the_clock_of_the_target() {
     run(42).unwrap();

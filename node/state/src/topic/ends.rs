@@ -1,11 +1,11 @@
-//! Tracks why a topic's records were deleted, and which stored records are *ended*: a group has finished their jobs.
-//! This needs log format 4.
+//! Tracks why a topic's records were deleted, and which stored records are *ended*, meaning that a group has finished
+//! their jobs. This needs log format 4.
 //!
-//! A group computes how many of its jobs were deleted (`consumers/parts/ledger.rs`). The counters here say whether
-//! those jobs were lost or cancelled.
+//! A group can compute how many of its jobs were deleted (`consumers/parts/ledger.rs`), but not why. The counters here
+//! say whether those jobs were lost or cancelled.
 //!
-//! With `retention: done`, an ended record is *old* once it has been kept for `keep_done_ms`. A *cursor* moves through
-//! the ended records and deletes the old ones.
+//! With `retention: done`, a *cursor* moves through the ended records, and deletes those that have been kept for
+//! `keep_done_ms`.
 
 use std::ops::Range;
 
@@ -44,9 +44,8 @@ pub(crate) struct DeletionCounts {
     /// The offset where the search for done records to delete continues. The cursor skips an ended record if another
     /// consumer still needs it. The skipped record is deleted when its last consumer is done with it.
     cursor: u64,
-    /// When the job of the record at `cursor` ended, by the replicated clock, or an earlier time. A record becomes due
-    /// for deletion `keep_done_ms` after its job ended. So the cursor normally has no work before `next_ms +
-    /// keep_done_ms`.
+    /// A lower bound for when the job at `cursor` ended, by the replicated clock. A job's record is deleted
+    /// `keep_done_ms` after the job ended, so there is normally nothing to delete before `next_ms + keep_done_ms`.
     next_ms: Option<u64>,
     /// Ended records below this offset are due for deletion without waiting for `keep_done_ms`.
     hurry_below: u64,
@@ -67,7 +66,8 @@ impl Topic {
         self.rare.as_ref()?.ends.as_deref()
     }
 
-    /// Returns a copy of `DeletionCounts` for [`Self::restore_deletion_counts`], with its time converted to the receiving cluster's clock.
+    /// Returns a copy of the deletion counts for restoring the topic in another cluster, see
+    /// [`Self::restore_deletion_counts`]. Converts `next_ms` to that cluster's clock.
     pub(crate) fn shifted_deletion_counts(&self, shift: TimeShift) -> Option<DeletionCounts> {
         let ends = self.deletion_counts()?.clone();
         Some(DeletionCounts {
@@ -156,8 +156,10 @@ impl Topic {
         self.effective_settings().retention == Retention::Done
     }
 
-    /// Estimates how many records are open, that is, not ended yet. Returns 0 unless the topic has `retention: done`.
-    /// The estimate counts one open record for each range of ended records, plus every offset after the last range.
+    /// Estimates how many jobs have not ended yet. Returns 0 unless the topic has `retention: done`.
+    ///
+    /// Ended jobs are stored as ranges of offsets. The estimate assumes one open job before each range, and counts
+    /// every offset after the last range as open.
     pub(crate) fn estimate_open_jobs(&self) -> u64 {
         let ended = self.deletion_counts().map(|ends| &ends.ended);
         let (ranges, last) = ended
@@ -302,8 +304,8 @@ impl Topic {
         Some((stored.unwrap_or(last), stored.is_some()))
     }
 
-    /// Moves the cursor to the next ended record at or after `from`. `ended_ms` is when that record's job ended, or 0
-    /// if unknown.
+    /// Moves the cursor that deletes ended records to the next such record at or after `from`. `ended_ms` is when that
+    /// record's job ended, or 0 if unknown.
     pub(crate) fn move_cursor(&mut self, from: u64, lead_ms: u64, ended_ms: u64) {
         let next = self.next_ended(from);
         let next_ms = next.map(|(offset, is_stored)| {
@@ -319,9 +321,9 @@ impl Topic {
 
     /// Deletes an ended record. If that was the last stored record in its range of ended offsets, also drops the range.
     ///
-    /// A record without a table row cannot be deleted until it is the topic's oldest record, so it stays marked as
-    /// ended until then. This happens only to records without a key that were stored before the topic got `retention:
-    /// done`.
+    /// Some records cannot be deleted until they are the topic's oldest, and stay marked as ended until then. These are
+    /// the records without a key that were stored before the topic got `retention: done`: they have no row in the
+    /// topic's table.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
             return self.mark_ended(offset);
@@ -333,20 +335,21 @@ impl Topic {
         }
     }
 
-    /// Returns the offset of the oldest record. Returns `None` unless the topic has `retention: done` and keeps some
-    /// records in `spans`, rather than as rows of its table.
+    /// Returns the offset of the oldest record, but only if the topic has `retention: done` and `spans` is not empty.
+    /// Unlike rows of the topic's table, records in `spans` can only be deleted oldest first.
     pub(crate) fn oldest_of_spans(&self) -> Option<u64> {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// If an ended record has just become the topic's oldest record, rewinds the cursor to that record. A record in a
-    /// span can be deleted only when it is the oldest, so the cursor might have passed it without deleting it. `before`
-    /// is the previous oldest offset.
+    /// Rewinds the cursor that deletes ended records, if such a record has just become the topic's oldest. Records in
+    /// `spans` can only be deleted oldest first, so the cursor may have had to skip this one. `before` is the previous
+    /// oldest offset.
     pub(crate) fn recheck_new_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            // The topic's `lead_ms` is unknown here, so pass the maximum. That makes the record look as old as
-            // possible, so the cursor checks it too early rather than too late.
+            // Rewinding needs the offset between cluster time and the replicated clock (`lead_ms`), which is unknown
+            // here. Pass the maximum, so that the record looks as old as possible and is checked too early rather than
+            // too late.
             self.rewind_done_cursor(oldest, u64::MAX);
         }
     }

@@ -107,8 +107,8 @@ fn with_cluster_id_empty_folders_found_no_cluster() {
     let aside = cluster.path("unmounted");
     fs::rename(cluster.data_root(), &aside).expect("a data root");
 
-    // Set `cluster_id` only in the configuration of n2. Without it, n1 cannot tell that its data is missing, so it
-    // founds a new cluster.
+    // Set `cluster_id` only in the configuration of n2. So n1 cannot tell that its data is missing, and founds a new
+    // cluster.
     cluster.configure_node(1, &format!("cluster_id: {id}\n"));
     (0..2).for_each(|at| cluster.start_node(at));
     cluster.await_log_line(0, "founded the new, empty cluster");

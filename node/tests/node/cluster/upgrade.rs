@@ -81,8 +81,8 @@ fn add_index_segment(cluster: &Cluster, name: &str) -> [BTreeMap<PathBuf, Vec<u8
     })
 }
 
-/// Checks that a node still has the index segments in `written`, byte for byte. Allows two effects of cleaning: old
-/// segments can be missing (but not the newest in `written`), and copied records can fill additional segments.
+/// Checks that a node still has the index segments in `written`, byte for byte. Log cleaning can delete old segments
+/// and add new ones, so both are allowed. The newest segment in `written` must still exist.
 fn assert_segments_kept(cluster: &Cluster, at: usize, written: &BTreeMap<PathBuf, Vec<u8>>) {
     let kept = index_segments(cluster, at);
     let first_needed = kept.keys().next().min(written.keys().next_back());
@@ -128,8 +128,8 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, old, new, &publishers, &members);
     served.check_and_add_round(cluster);
-    // Fill an extra index segment before the ones that the test compares. Cleaning will cut the first segment, because
-    // over a third of it consists of deleted records from the archive.
+    // Fill an extra index segment before the ones that the test compares, because log cleaning will delete the first
+    // segment. Over a third of that segment consists of deleted records from the archive.
     if released_format() > 1 {
         add_index_segment(cluster, "early");
     }

@@ -196,7 +196,7 @@ async fn ack(
     job_answer(super::ack(gateway, group_of_queue(queue), query, JsonBody(ack))).await
 }
 
-/// The jobs that wait together with a deferred job.
+/// Which jobs are held back when a job is deferred: only that job, its whole lane, or its whole queue.
 #[derive(Clone, Copy, JsonSchema)]
 #[schemars(rename_all = "snake_case")]
 enum DeferJobScope {

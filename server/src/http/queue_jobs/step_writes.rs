@@ -1,5 +1,5 @@
-//! The routes that a job handler calls with its receipt to write steps, waits, joins and progress. Also the route for
-//! signals.
+//! The routes for the handler of a running job: store a step, wait for a signal or for child jobs, and report progress.
+//! Each needs the job's receipt. The route that sends a signal is also here.
 
 use std::{sync::Arc, time::Duration};
 
@@ -149,7 +149,8 @@ impl Handler {
 #[derive(Serialize, JsonSchema)]
 struct StepAnswer {
     status: Stepped,
-    /// The stored outcome of a `known` step, and of a wait that is over.
+    /// The step's stored outcome. Present if the step was stored earlier (status `known`), or if it is a wait that has
+    /// ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<JobStep>,
 }
@@ -174,7 +175,7 @@ struct StepToStore {
     content_type: Option<String>,
     /// How long the step took.
     ran_ms: Option<u64>,
-    /// Jobs for the same commit. A step has up to 1,000 jobs and messages.
+    /// Jobs to enqueue in the same commit as the step. A step can have up to 1,000 jobs and messages in total.
     jobs: Option<Vec<FurtherJob>>,
     /// Messages for the same commit, as in `/api/batch`.
     messages: Option<Vec<BatchMessage>>,
@@ -213,7 +214,8 @@ struct Wait {
     receipt: String,
     /// The name of the signal.
     name: String,
-    /// Only the timeout of the first run counts. Without one, the job waits for ever.
+    /// How long the job waits for the signal. Without a timeout, it waits for ever. If the job runs again and repeats
+    /// this request, the first request's timeout still applies.
     #[schemars(range(max = "MAX_WAIT_MS"))]
     timeout_ms: Option<u64>,
 }
@@ -239,12 +241,13 @@ struct Join {
     name: String,
     /// Up to 1,000 children with at most 2 MiB together. A child cannot be delayed or unique.
     children: Vec<FurtherJob>,
-    /// The position of the first of these children. The default is 0.
+    /// The position of this request's first child in the whole list of children, which can span several requests. The
+    /// default is 0.
     from: Option<u64>,
     /// Whether another request continues the list.
     #[schemars(with = "Option<bool>")]
     more: bool,
-    /// The job does not sleep, and its children outlive it.
+    /// If true, the job does not wait for its children, and they keep running after it has ended.
     #[schemars(with = "Option<bool>")]
     no_wait: bool,
 }
@@ -275,8 +278,8 @@ struct Report {
     fraction: f64,
     /// Up to 256 bytes.
     text: Option<String>,
-    /// Marks the last report of a run. Any other report is refused as `too_soon` if it comes within a second of the previous
-    /// one.
+    /// Marks the last report of a run, which is exempt from the rate limit. Without this flag, a report within a second
+    /// of the previous one is refused as `too_soon`.
     #[schemars(with = "Option<bool>")]
     last: bool,
 }

@@ -32,8 +32,8 @@ pub trait NatsPort: Send + Sync {
     /// Tells the port that streams or consumers have changed.
     fn streams_changed(&self);
 
-    /// Tells the port whether this node is the leader. The port needs this for a replicated push consumer that delivers
-    /// into a stream and has no subscriber: only the leader makes those deliveries.
+    /// Tells the NATS port whether this node is the leader. This matters for a replicated push consumer whose messages
+    /// go into another stream instead of to a subscriber. Only the leader makes those deliveries.
     fn set_leading(&self, leads: bool);
 }
 
@@ -48,22 +48,22 @@ pub trait Receivers: Any + Send + Sync {
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> ReceiverDemand<'_>;
 
-    /// Returns how many of `offers` the first `added` pulls would accept. If the first offer is too large for every one
-    /// of these pulls, this method ends the pulls.
+    /// Returns how many of `offers` the waiting pull requests would accept. Only the first `added` pulls count. If the
+    /// first offer is too large for each of them, this method ends those pulls.
     fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
     /// Sends `offers` in order to the first `added` pulls, until those pulls are full. Returns how many offers were
     /// sent.
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
-    /// Answers "no messages" to the no-wait pulls among the first `added` pulls.
+    /// Answers "no messages" to the pull requests that asked not to wait. Only the first `added` pulls are considered.
     ///
-    /// Only the first `current_for` pulls are answered, because this node's state could be too old for later pulls.
-    /// Returns false if a pull is left unanswered and needs a newer state.
+    /// This node's state is known to be recent enough only for the first `current_for` pulls, so later ones get no
+    /// answer yet. Returns false if such a pull is left.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
-    /// Watches the pull with the number `serial`. Notifies [`NatsConsumer::demand_signal`] whenever the pull's client
-    /// might have left. Pass `None` to stop watching.
+    /// Watches the pull request with the number `serial`, and notifies [`NatsConsumer::demand_signal`] whenever its
+    /// client might have left. Pass `None` to stop watching.
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>);
 
     /// Counts the pulls whose clients are still listening. A push consumer's subscription is not counted.
@@ -79,7 +79,7 @@ pub trait Receivers: Any + Send + Sync {
 /// The reason why the broker ends a consumer's waiting pull requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PullEndReason {
-    /// This node cannot deliver now. No-wait pulls end, and the other pulls keep waiting.
+    /// This node cannot deliver now. Only the pull requests that asked not to wait are ended. The others keep waiting.
     Failure,
     Deletion,
     Shutdown,
@@ -101,11 +101,11 @@ pub struct PullDemand {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
-    /// The number of pulls so far that were not no-wait pulls. They are a subset of the pulls counted in `added`.
+    /// Like `added`, but counts only the pull requests that are willing to wait for messages.
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
-    /// Whether the clients are only polling: every pull is a no-wait pull, and none has received a message yet.
+    /// Whether the clients are only polling: every pull request asked not to wait, and none has received a message yet.
     pub only_look: bool,
     pub first: FirstPull,
 }

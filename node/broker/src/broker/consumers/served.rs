@@ -19,7 +19,7 @@ use wiber_state::{
 use super::{Broker, NatsPort, PullEndReason, Receivers};
 use crate::{jetstream::config::ConsumerConfig, replica::Replica};
 
-/// A NATS consumer on this node. A port gets it from [`crate::Session::consumer`].
+/// A NATS consumer on this node. The code that serves the NATS port gets it from [`crate::Session::consumer`].
 pub struct NatsConsumer {
     pub(super) broker: Arc<Broker>,
     pub(super) replica: Arc<Replica>,
@@ -47,8 +47,10 @@ pub(super) struct LocalState {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// `(consumer's reset count, offset)`. The search for a waiting pull found no new message below this offset.
-    /// Resetting the consumer invalidates the offset, but widening the filter does not. So messages that the old filter
+    /// How far the search for new messages has got, as `(consumer's reset count, offset)`. There is no new message
+    /// below this offset.
+    ///
+    /// Resetting the consumer invalidates the offset. Widening its filter does not, so messages that the old filter
     /// skipped are not delivered later.
     pub searched: (u64, u64),
 }
@@ -133,12 +135,14 @@ impl NatsConsumer {
         !self.is_local && self.with_consumer_and_state(&self.own.lock(), is_behind) == Some(true)
     }
 
-    /// Returns `(number of deliveries, last delivered offset)` for a heartbeat. Returns `None`, meaning no heartbeat,
-    /// if the clients could have missed a message. `is_current` is true if this node had all committed entries a moment
-    /// ago.
+    /// Returns `(number of deliveries, last delivered offset)` to send in a heartbeat, or `None` if no heartbeat should
+    /// be sent.
     ///
-    /// Also returns `None` while the deliveries of a local consumer fail. Failing deliveries do not stop a replicated
-    /// consumer's heartbeats, because other nodes can deliver its messages.
+    /// There is no heartbeat if the clients could have missed a message. `is_current` helps to decide that: it is true
+    /// if this node had all committed entries a moment ago.
+    ///
+    /// A local (unreplicated) consumer also sends none while its deliveries fail. A replicated consumer still does,
+    /// because other nodes can deliver its messages.
     pub fn heartbeat_position(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))

@@ -343,8 +343,8 @@ impl Discovery {
     }
 }
 
-/// Decides what the blank node `own` does after a round of probes. The answer of a node is `None` if it did not reply.
-/// The cluster can be formed without the nodes named in `without`.
+/// Decides the next step of the node `own`, which has no cluster yet and has just probed the other nodes. In `answers`,
+/// `None` means that a node did not reply. The cluster can be formed without the nodes named in `without`.
 pub(crate) fn decide(
     own: &Member,
     own_id: RaftId,

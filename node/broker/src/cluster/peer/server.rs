@@ -150,9 +150,8 @@ async fn read_requests(
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
-        // Record the newest log format that the peer supports when its hello arrives, and again on each `History`
-        // request. After broken connections, this node can wrongly conclude that the peer runs an older version.
-        // Recording the format again corrects that.
+        // Store the newest log format that the peer supports, as stated in its hello. Store it again on each `History`
+        // request, because broken connections can make this node wrongly conclude that the peer runs an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.record_max_format(header.from, max);
         }

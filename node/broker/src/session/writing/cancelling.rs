@@ -32,7 +32,7 @@ pub struct CancelPermission<'a> {
 
 impl CancelPermission<'_> {
     /// Returns whether [`Writer::cancel`] reads the message to check the user's right. If so, the caller must first
-    /// wait for the results of its earlier publishes.
+    /// wait for the results of its earlier publishes, because one of them could store that message.
     pub fn reads_message(&self) -> bool {
         matches!(self.reads, Ok(true))
     }

@@ -18,9 +18,9 @@ pub struct RecordNames {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
-    /// Copies of the messages that were sent with a job's step. If the step is refused because of a duplicate id,
-    /// `find_duplicates` searches these copies for the duplicates. Each item is `(index of the step's record, index of
-    /// the message's record, message)`.
+    /// Copies of the messages that were sent with a job's step. They are kept so that `find_duplicates` can tell which
+    /// of them have a duplicate id if the step is refused. Each item is `(index of the step's record, index of the
+    /// message's record, message)`.
     pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 
@@ -29,17 +29,17 @@ pub struct RecordNames {
 pub enum Request {
     Publish,
     Enqueue,
-    /// The result or error that follows a worker's answer to a job. The client gets no separate reply for this record.
+    /// A record with a job's result or error, which comes right after the worker's answer to that job. The client gets
+    /// no separate reply for this record.
     Note,
     Group(GroupOp),
     /// A worker's answer to a delivery, which the worker identifies by its receipt.
     Work(WorkOp),
-    /// The first record of a finish, which commits a job's acknowledgement together with new messages. This record is
-    /// the acknowledgement, and the client gets no separate reply for it. The fields are `(group, number of messages
-    /// that follow)`.
+    /// A job's acknowledgement that is committed together with new messages, which follow this record. The client gets
+    /// no separate reply for the acknowledgement. The fields are `(group, number of messages that follow)`.
     Finish(String, usize),
-    /// A step request from the handler of a running job. The fields are `(queue, number of messages that follow)`. The
-    /// client gets one reply for the request and its messages together.
+    /// A request to store one step of a running job, sent by the job's handler. The fields are `(queue, number of
+    /// messages that follow)`. The client gets one reply for the request and its messages together.
     Step(Arc<str>, usize),
     CreateTopic,
     SetTopic,

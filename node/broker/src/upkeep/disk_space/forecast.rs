@@ -1,8 +1,9 @@
 //! Decides from the samples of the last hour whether a disk is filling, and when it will be full.
 //!
-//! Space that cleaning can free counts as free, so the cycles of cleaning do not affect the forecast. A *stretch* is a
-//! window of the newest samples. The window is split into thirds, and growth counts as steady if each third has a
-//! higher peak than the previous third. So a single large file causes no warning.
+//! The forecast looks at windows of the newest samples, called *stretches*, and splits each into thirds. Growth counts
+//! as steady only if each third has a higher peak than the one before, so a single large file causes no warning.
+//!
+//! Space that log cleaning can free counts as free, so the cycles of cleaning do not affect the forecast.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -15,8 +16,8 @@ const WINDOW_SAMPLE_COUNTS: [usize; 5] = [6, 24, 120, 360, 720];
 const LOOKAHEAD_FACTOR: u64 = 24;
 /// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
 const FOREIGN_USE_MIN_SAMPLES: usize = 120;
-/// At most this many nodes are assumed to share one disk. So a window with fewer than `FOREIGN_USE_MIN_SAMPLES` samples
-/// caps the growth of disk usage at this multiple of the node's own growth.
+/// The most nodes that are assumed to share one disk. With fewer than `FOREIGN_USE_MIN_SAMPLES` samples, the forecast
+/// assumes that the disk fills at most this many times as fast as this node's own data grows.
 const NODES_ON_DISK: u64 = 7;
 /// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
 /// only while live records take less than half of the disk.
@@ -98,8 +99,8 @@ fn seconds_until_full(samples: &[Sample], len: usize) -> Option<u64> {
         .checked_div(own.max(of_all))
 }
 
-/// Returns the seconds until the disk is full, at the average growth rate. Returns `None` if messages fill at most
-/// three quarters of their available space, or if deletions keep up with new messages.
+/// Returns the seconds until the disk is full, at the average growth rate. Returns `None` while at least a quarter of
+/// the space for messages is free, or if deletions keep up with new messages.
 fn seconds_left_if_mostly_used(samples: &[Sample]) -> Option<u64> {
     let (first, now) = (samples.first()?, samples.last()?);
     let older = &samples[..samples.len() / 2];

@@ -45,8 +45,8 @@ impl LogFormat {
     /// Returns `(name of the limit, warning text)` for each limit that is nearly reached. Adds a warning if the log
     /// format is higher than the environment variable `PIN_VARIABLE` allows.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
-        // `pin` is the highest log format that this node's operator allows. The log can have a higher format if the
-        // leader switched before it learnt of the pin.
+        // `pin` is the highest log format that this node's operator allows. The log's format can still be higher, if
+        // the leader raised it before learning of this limit.
         let (format, pin) = (self.current(), self.local.max_format.format);
         let passed = (format > pin).then(|| {
             format!("the cluster has log format {format}, but {PIN_VARIABLE} is {pin}: remove the variable before the next start")

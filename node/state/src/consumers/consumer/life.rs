@@ -1,9 +1,10 @@
-//! Carries out the transitions of jobs. The rules can change a pending job only through this file.
+//! Carries out the state changes of jobs. All changes to a pending job go through this file.
 //!
-//! Holders, locks, lanes, ledger, history and meter each track something about a job. If every rule updated these parts
-//! itself, it would be easy to miss a part. So a rule only names a [`Transition`], and [`Consumer::apply_transition`]
-//! updates all parts. A new part that tracks jobs needs one line in that function. Only the bulk changes at the end of
-//! this file bypass that function.
+//! Several parts of a consumer track each job: the workers that hold jobs, key locks, lanes, counts of ended jobs,
+//! history and statistics. If every rule updated them itself, it would be easy to miss one. So a rule only names a
+//! [`Transition`], and [`Consumer::apply_transition`] updates all parts. A new part needs one line in that function.
+//!
+//! Only the bulk changes at the end of this file bypass that function.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -44,7 +45,7 @@ pub struct DeliveryGrant {
 /// The receiver of a delivery.
 #[derive(Clone, Copy)]
 pub(crate) enum Receiver<'a> {
-    /// A group's member or pull, identified by its holder number.
+    /// A member of a group, or a pull request, identified by its number in the consumer's `holders`.
     Holder(u64),
     /// A client of a NATS consumer, identified by the name of its node.
     Node(&'a Arc<str>),
@@ -209,8 +210,8 @@ impl Consumer {
         }
     }
 
-    /// Releases the key lock that a sleeping job holds. If the job is only waiting for the lock, removes the job from
-    /// the lock's queue.
+    /// Releases the key lock that a sleeping job holds. If the job does not hold the lock but is waiting for it, the
+    /// job stops waiting.
     pub(crate) fn unlock_sleeper(&mut self, offset: u64, context: &Context<'_>) {
         let key = self.pending[&offset].key.clone();
         self.apply_transition(offset, Transition::Unlocked, context);
@@ -234,7 +235,8 @@ impl Consumer {
         }
     }
 
-    /// Queues a job for the lock of its key. The job's last attempt ran without that lock, see `lock_all_keys`.
+    /// Makes a job wait for the lock of its key, after an attempt that ran without the lock. `lock_all_keys` explains
+    /// how that can happen.
     fn queue_for_key_lock(&mut self, offset: u64, mut job: PendingJob, context: &Context<'_>) {
         let key = job.key.clone();
         Transition::Queued.apply_to(&mut job);
@@ -255,8 +257,8 @@ impl Consumer {
         }
     }
 
-    /// Counts the end of a job in the meter and the ledger. For a pending job, [`Self::apply_transition`] already
-    /// counts the end.
+    /// Adds an ended job to the statistics and to the counts of ended jobs. For a pending job,
+    /// [`Self::apply_transition`] does this already.
     pub(crate) fn count_end(&mut self, offset: u64, state: JobState) {
         if state == JobState::Done {
             self.observers.meter.count_done();
@@ -283,7 +285,8 @@ impl Consumer {
         })
     }
 
-    /// Queues `report`, which is later applied to the job's card. Does nothing unless the consumer's queue keeps cards.
+    /// Queues `report`, which later updates the job's stored state (its card). Does nothing if the consumer's queue
+    /// stores no such state.
     pub(crate) fn report_to_cards(&mut self, report: CardReport, context: &Context<'_>) {
         if context.has_cards {
             self.reports.push(report);
@@ -365,7 +368,8 @@ impl Consumer {
         }
     }
 
-    /// Unlocks the key of a job that has ended, and advances the acknowledgement floor.
+    /// Unlocks the key of a job that has ended. Also advances the acknowledgement floor, the position up to which no
+    /// job is left to acknowledge.
     fn clean_up_ended_job(&mut self, offset: u64, job: &PendingJob, context: &Context<'_>) {
         let next = (job.key.as_ref()).and_then(|key| self.backlog.unlock(key, offset, context.source));
         self.make_deliverable(next, context);
@@ -374,8 +378,8 @@ impl Consumer {
             .advance_ack_floor(offset, first, self.backlog.first_unblocked_offset());
     }
 
-    /// Like [`Self::remove_pending`], but also removes the job from its holder or from its lane's due jobs. Its key stays
-    /// locked.
+    /// Like [`Self::remove_pending`], but also takes the job away from the worker that has it, or out of its lane's due
+    /// jobs. Its key stays locked.
     fn detach_job(&mut self, offset: u64) -> Option<PendingJob> {
         let mut job = self.remove_pending(offset)?;
         if job.place == PendingPlace::Held {
@@ -414,9 +418,9 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job that has lost its worker needs its own timer. An isolated job needs a timer, and
-    /// so does a job that runs without its key's lock. Other jobs need none, because their deadlines are checked
-    /// whenever jobs are chosen for delivery.
+    /// Returns whether a running job that has lost its worker needs a timer for its deadline. Most jobs need none,
+    /// because their deadlines are checked whenever jobs are chosen for delivery. The exceptions are a job that must
+    /// run alone (an isolated job), and a job that runs without its key's lock.
     fn needs_own_timer(&self, offset: u64, job: &PendingJob) -> bool {
         let is_isolated = job.is_isolated()
             && !self.pending.is_exhausted(job)
@@ -425,7 +429,7 @@ impl Consumer {
     }
 }
 
-/// Bulk changes of pending jobs. These changes do not appear in the history or the meter.
+/// Bulk changes of pending jobs. These changes do not appear in the consumer's history or statistics.
 impl Consumer {
     /// Replaces the definition.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
@@ -469,8 +473,8 @@ impl Consumer {
         }
     }
 
-    /// Removes the pending jobs below the offset `first`, without counting them as ended. The caller must release their
-    /// holders and locks.
+    /// Removes the pending jobs below the offset `first`, without counting them as ended. The caller must take them
+    /// away from their workers and release their key locks.
     pub(crate) fn forget_below(&mut self, first: u64) {
         self.rebuild_pending_from(first, |_| {});
     }

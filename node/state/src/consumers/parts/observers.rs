@@ -47,7 +47,8 @@ pub(crate) struct ObservedJob<'a> {
 }
 
 impl Observers {
-    /// Records `transition` in the events, the history and the meter. Call it before the job is changed.
+    /// Adds `transition` to the members' events, the job's history and the statistics. Call it before the job is
+    /// changed.
     pub(crate) fn record_transition(
         &mut self,
         transition: Transition<'_>,
@@ -109,8 +110,8 @@ impl Observers {
                 self.record_past_timeout(seen, context);
                 StepKind::DeadLettered
             }
-            // Add no history event here. Cancellations and losses reach the history through the ledger (the counts of
-            // ended jobs), which also covers jobs that were never pending.
+            // Add no history event here. Cancelled and lost jobs are added to the history by the code that counts ended
+            // jobs, because that code also sees jobs that were never pending.
             _ => return,
         };
         self.add_job_event(step, seen, context);
@@ -128,8 +129,8 @@ impl Observers {
         self.history.add(kind, seen.offset, Some(seen.job), context)
     }
 
-    /// Adds a backdated timeout to the history if the last delivery of a NATS message was not answered. No code runs at
-    /// the deadline of a NATS message, so the consumer notices the timeout only at the message's next transition.
+    /// If the last delivery of a NATS message was never answered, adds a timeout to the history, dated at the missed
+    /// deadline. No code runs at that deadline, so the timeout is noticed only when the message next changes state.
     fn record_past_timeout(&mut self, seen: ObservedJob<'_>, context: &Context<'_>) {
         let job = seen.job;
         if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {

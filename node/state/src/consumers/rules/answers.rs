@@ -1,4 +1,5 @@
-//! Turns the answer of a worker into a transition. A receipt makes sure that the answer belongs to the job's current delivery.
+//! Turns a worker's answer into a change of the job's state. The answer carries a receipt, which proves that it belongs
+//! to the job's current delivery.
 
 use std::ops::RangeInclusive;
 
@@ -130,9 +131,9 @@ impl Consumer {
             },
             Ack::InProgress => {
                 let due_ms = self.attempt_deadline_ms(job.attempts, now_ms);
-                // Extend only the deadlines stored in the holder (member or pull), and leave the job unchanged, in two
-                // cases. First, the holder still has the job. Second, the holder has already nacked the job:
-                // `job.due_ms` is then the end of the nack's delay, and a late extension must not overwrite it.
+                // If the worker still has the job, or has already nacked it, extend only the deadlines stored with that
+                // worker (a group member or a pull). Leave the job itself unchanged: after a nack, `job.due_ms` is the
+                // end of the retry delay, and a late extension must not overwrite it.
                 if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
                 {
                     let (holder, delivery) = (job.holder, job.delivery);

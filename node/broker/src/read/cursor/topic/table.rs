@@ -9,10 +9,11 @@ use crate::{
     replica::Replica,
 };
 
-/// Maximum number of table records that are selected in one step. A selection of this size uses 128 KiB.
+/// Maximum number of records that are selected at once when a table (the current value of each key) is sent to a
+/// client. A selection of this size uses 128 KiB.
 ///
-/// A larger table needs several steps. If a key is overwritten before its step runs, the table omits that key. The
-/// client then receives the key's new value among the new records, after the `LIVE` line.
+/// A larger table is sent in several parts. A key that is overwritten before its part is selected is left out of the
+/// table. The client gets its new value later, after the `LIVE` line.
 const SELECTED_RECORDS: u64 = 4_096;
 
 /// The part of a table that is not delivered yet.
@@ -77,8 +78,9 @@ impl TopicCursor {
                     filter: table.filter,
                     end: table.last + 1,
                     limit: SELECTED_RECORDS,
-                    // Pass `created_index` even when reading from offset 1, so that the query detects a deleted and
-                    // recreated topic. `table.last` would be wrong for the new topic.
+                    // Pass `created_index` even when reading from offset 1, so that the query notices if the topic was
+                    // deleted and created again. `table.last` is an offset in the old topic, and would be wrong for the
+                    // new one.
                     created_index: table.unread.created_index,
                     ..self.query()
                 };

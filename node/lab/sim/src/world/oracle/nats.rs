@@ -41,8 +41,8 @@ pub(super) struct Streams {
     /// The sequences that nodes have reported to clients, as (node, message, sequence). A sequence of `None` is the
     /// claim that the message will never be stored.
     claims: Vec<(String, StreamMessage, Option<u64>)>,
-    /// The history of the floor of each stream and subject. An item is added whenever the floor rises, with the time in
-    /// simulated microseconds.
+    /// For each stream and subject, the highest sequence that any client has seen, over time. An item is added whenever
+    /// that sequence rises, with the time in simulated microseconds.
     floors: BTreeMap<String, Vec<(u64, u64)>>,
     /// The consumer, the sequence and the attempt of every delivery.
     deliveries: BTreeSet<(&'static str, u64, u64)>,
@@ -144,8 +144,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that a strong read of a stream or a subject did not return a `sequence` below `floor`, the floor when the
-    /// read began. Then raises the floor to `sequence`.
+    /// Checks that a strong read of a stream or a subject is not stale: `sequence` must be at least `floor`, the
+    /// highest sequence that any client had seen when the read began. Then records that a client has seen `sequence`.
     pub(crate) fn check_nats_strong_read(
         &self,
         world: &World,

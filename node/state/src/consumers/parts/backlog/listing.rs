@@ -78,8 +78,8 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Find the lanes that have a job whose retry is due. Search `pending` rather than the lanes, because a due job
-        // is not moved to its lane until a worker has free capacity.
+        // Find the lanes that have a job whose retry is due. The lanes cannot tell that themselves, because a due job
+        // stays outside its lane until a worker has free capacity. So search all pending jobs.
         let due = [WaitReason::Retry, WaitReason::Alone, WaitReason::KnowingWorker]
             .into_iter()
             .flat_map(|wait| {
@@ -164,8 +164,8 @@ impl Backlog {
         ]
     }
 
-    /// Returns `(why the lane's jobs do not start, when that wait ends)`. The time is 0 if unknown. The caller sets
-    /// `inner` if the jobs are waiting for a locked key or for their backoff.
+    /// Returns why the lane's jobs do not start, and when that wait ends (0 if unknown). `inner` is a reason that the
+    /// caller has already found: the jobs are waiting for a locked key or for their backoff.
     fn wait_reason(
         &self,
         lane: &Lane,

@@ -21,7 +21,7 @@ use crate::{
     consumers::{context::Context, job::PendingJob, key::Key},
 };
 
-/// Limits the length of a consumer's two lists of steps, `plain` and `failed`. Each list holds at most
+/// Bounds for the length of a consumer's two lists of history events, `plain` and `failed`. A list's limit is
 /// [`CLUSTER_STEP_BUDGET`] divided by the number of consumers, clamped to `FEWEST_STEPS..=MOST_STEPS`.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
@@ -87,8 +87,8 @@ impl History {
         48 * self.len() + self.error_bytes
     }
 
-    /// Drops the oldest steps if this consumer has more than its share of `CLUSTER_STEP_BUDGET`. `consumers` is the number of
-    /// consumers in the cluster.
+    /// Drops the oldest events if this consumer has more than its share of `CLUSTER_STEP_BUDGET`. `consumers` is the
+    /// number of consumers in the cluster.
     pub(crate) fn trim(&mut self, consumers: usize) {
         let most = (CLUSTER_STEP_BUDGET / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
         for steps in [&mut self.plain, &mut self.failed] {
@@ -102,7 +102,7 @@ impl History {
         }
     }
 
-    /// Erases the error text of each step in `steps`. Pass the result of [`Self::outdated_errors`].
+    /// Erases the error text of each history event in `steps`. Pass the result of [`Self::outdated_errors`].
     pub(crate) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
         for step in self.failed.iter_mut().filter(|step| step.has_error_in(steps)) {
             self.error_bytes -= step.error_bytes();
@@ -110,7 +110,7 @@ impl History {
         }
     }
 
-    /// Maps the offset of each ended job to `(final state, attempts)`. Uses only the steps from the log index
+    /// Maps the offset of each ended job to `(final state, attempts)`. Uses only the history from the log index
     /// `first_index` on.
     pub(crate) fn final_states(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
         let mut steps: Vec<_> = self.events_since(first_index).collect();
@@ -137,7 +137,7 @@ impl History {
             .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
     }
 
-    /// Returns the steps whose log index is at least `first_index`. Callers use the bound to skip the steps of a
+    /// Returns the events whose log index is at least `first_index`. Callers use this bound to skip the events of a
     /// deleted topic that had the same name.
     fn events_since(&self, first_index: u64) -> impl Iterator<Item = &HistoryEvent> {
         self.failed
@@ -146,7 +146,7 @@ impl History {
             .filter(move |step| step.log_index >= first_index)
     }
 
-    /// Adds a step to the history of the job at `offset`. The job does not have to be pending any more.
+    /// Adds an event to the history of the job at `offset`. The job does not have to be pending any more.
     pub(crate) fn add(
         &mut self,
         kind: Kind,
@@ -201,8 +201,8 @@ impl History {
         }
     }
 
-    /// Returns `(log index, offset)` of each step whose error text is outdated. An error text is outdated if the job's
-    /// record is deleted and no dead letter of the job is stored.
+    /// Returns `(log index, offset)` of each history event whose error text is outdated. The text is outdated if
+    /// neither the job's record nor a dead letter of the job is still stored.
     pub(crate) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
         let holds = |name: &str, offset, step: &HistoryEvent| {
             topics
@@ -224,7 +224,7 @@ impl History {
         deleted
     }
 
-    /// Returns the offset of the job that published the record at `offset` of `topic`. Ignores the steps before
+    /// Returns the offset of the job that published the record at `offset` of `topic`. Ignores history events before
     /// `created_index`, the log index at which `topic` was created.
     pub(crate) fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         let mut results = self
@@ -237,8 +237,8 @@ impl History {
         )
     }
 
-    /// Returns the steps of the job at `offset`, from the log index `first_index` on. Omits the error texts of the
-    /// steps in `outdated`.
+    /// Returns the history of the job at `offset`, from the log index `first_index` on. Omits the error texts of the
+    /// events in `outdated`.
     pub(crate) fn steps_of(
         &self,
         offset: u64,
