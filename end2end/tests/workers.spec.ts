@@ -83,8 +83,7 @@ test('workers lead to their jobs, and slow jobs to their deploy', async ({ clust
     await expect(first.locator('figure').first().locator('.chart-deploy')).toHaveText(['1.4', '', /^9fce/]);
     await names.getByRole('button', { name: 'show all 7 names' }).press('Enter');
     await expect(names.locator('h3')).toHaveText(['render', 'look_up_tax', 'archive', /^�<b>long/, 'a job without a name', 'remind', 'void']);
-    // Wait until the page has stopped scrolling by itself. For 120 frames, it scrolls back to the charts whenever the
-    // layout changes.
+    // Wait 120 frames. Until then, the page scrolls back to the charts by itself whenever the layout changes.
     await page.evaluate(async () => {
       for (let frame = 0; frame < 120; frame++) await new Promise(requestAnimationFrame);
     });

@@ -8,7 +8,8 @@ use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
 
 /// An operation's current duration is the median of this many per-second means, so one outlier does not change it.
 const CURRENT_SECONDS: usize = 3;
-/// The current duration ignores means that are more than this many seconds older than the newest operation.
+/// When an operation's current duration is computed, per-second averages are ignored if they are more than this many
+/// seconds older than the newest operation.
 const CURRENT_SPAN_S: i64 = 5;
 /// There is no current duration if the newest operation is older than this.
 const CURRENT_MAX_AGE_S: i64 = 30;
@@ -16,7 +17,8 @@ const CURRENT_MAX_AGE_S: i64 = 30;
 /// fastest disk's flushes.
 const SLOW_FLUSH_US: u32 = 20_000;
 const SLOW_FACTOR: u32 = 5;
-/// Replaces [`SLOW_FLUSH_US`] while a node has flush measurements for fewer than [`CURRENT_SECONDS`] seconds.
+/// The threshold to use instead of [`SLOW_FLUSH_US`] until a node has [`CURRENT_SECONDS`] seconds of flush
+/// measurements.
 const EARLY_SLOW_FLUSH_US: u32 = 40_000;
 /// A disk whose flushes keep taking this long is slow, whatever the other disks do.
 const ABSOLUTE_SLOW_FLUSH_US: u32 = 100_000;

@@ -66,8 +66,8 @@ pub(crate) async fn change(
     Err(refused)
 }
 
-/// Returns the name of the new member if that node is still unknown after `UNKNOWN_NODE_TIMEOUT`: it is neither
-/// configured nor has it asked to join. In all other cases, never returns.
+/// Waits for `UNKNOWN_NODE_TIMEOUT`, and returns the new member's name if the node is still unknown: it is not
+/// configured and has not asked to join. Never returns if the node is known, or if `change` adds no member.
 async fn await_unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a str {
     let (MemberChange::Add { id: name } | MemberChange::Replace { with: name, .. }) = change else {
         return pending().await;

@@ -20,7 +20,7 @@ const HALF_WIDTH: f64 = 42.0;
 /// One clock's largest possible offset, and whether the clock agrees with the majority.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Extent {
-    /// The largest absolute offset in the interval.
+    /// The largest distance from zero that the clock's offset can have, given its error bound.
     pub reach_ms: f64,
     /// Whether the clock agrees with the majority.
     pub agrees: bool,

@@ -45,8 +45,8 @@ struct NewestAnswer {
     at: Instant,
     /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
     file: Option<ChecksummedSummary>,
-    /// Whether the member's file had a longer retention than this node's file when the answer arrived. If so, the file
-    /// still counts after the member stops answering.
+    /// Whether the member's `cluster.yaml` set a longer retention than this node's did when the answer arrived. If so,
+    /// the member's settings are still taken into account after the member stops answering.
     kept_more: bool,
 }
 

@@ -17,7 +17,7 @@ const RECORD_OVERHEAD_BYTES: usize = 512;
 /// The purpose of a piece of memory that the library reports to its meter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holding {
-    /// Records that wait for the program.
+    /// Records that were received, and that the application has not read yet.
     Queued,
     /// Bytes received from a node that are not yet a complete record or answer.
     Receiving,
@@ -32,16 +32,16 @@ pub enum Need {
     Record,
     /// The rest of the answer to a pull.
     Jobs,
-    /// A page of up to 1 MiB, or one record.
+    /// One page of a read. It contains up to 1 MiB of records, or a single record.
     Page,
-    /// A larger page, of up to this many bytes.
+    /// One page of a read that can exceed 1 MiB. The value is its maximum size in bytes.
     LargePage(usize),
 }
 
 /// A memory reservation. The library drops it once the data has been received.
 pub type Room = Box<dyn Send + Sync>;
 
-/// The budget of a client; see [`Client::metered`].
+/// The memory budget of a client; see [`Client::metered`].
 pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Counts memory that the library holds.
     fn add(&self, holding: Holding, bytes: usize);

@@ -21,8 +21,8 @@ use crate::{
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
-    /// Ensures that only one call at a time revokes the lost connections through this node. The other calls wait, and
-    /// then find the connections already revoked.
+    /// Lets only one call at a time ask this node to revoke the client's lost connections. Later calls wait, and then
+    /// find that the work is already done.
     pub(crate) revocation_turn: Semaphore,
     pub(crate) spare: IdleConnections,
     /// The result and time of the last check whether the node has the newest records. The lock is held during a check.

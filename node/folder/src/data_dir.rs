@@ -29,7 +29,7 @@ use crate::{
 /// The name of the file that holds the identity of a data folder.
 pub const IDENTITY_FILE: &str = "identity.json";
 pub(crate) const LAMPORT_FILE: &str = "lamport";
-/// The file in the index folder that holds the snapshot at the retention cut.
+/// The file in the index folder that holds a snapshot of the state at the last log entry that retention has deleted.
 pub const CUT_SNAPSHOT_FILE: &str = "cut";
 /// Tells an operator what to do when the node cannot repair a damaged file.
 pub const REBUILD_ADVICE: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";

@@ -1,5 +1,6 @@
-//! The document `/groups` of the admin port: how far the consumer groups of a topic have read, and what their members
-//! hold. It contains no message. Times are cluster time, in milliseconds since the Unix epoch.
+//! The report that the admin port serves at `/groups`: how far the consumer groups of a topic have read, and which
+//! records their members are working on. It contains no messages. Times are cluster time, in milliseconds since the
+//! Unix epoch.
 
 use std::{
     borrow::Cow,
@@ -137,13 +138,14 @@ pub struct GroupReport {
     /// `null` before log format 3, and from older nodes.
     #[serde(default)]
     pub counts: Option<JobCounts>,
-    /// The offsets of up to 1,000 cancelled jobs from the topic's start on, as far as the group remembers them.
+    /// The offsets of the cancelled jobs that the group still remembers, starting from the beginning of the topic. At
+    /// most 1,000 are listed.
     #[serde(default)]
     pub cancelled: Vec<OffsetRange>,
     /// The highest offset up to which the list `cancelled` is complete. `null` if the list is complete for all offsets.
     #[serde(default)]
     pub cancelled_through: Option<u64>,
-    /// No record from this offset on was delivered.
+    /// The offset at which the undelivered records begin. Neither this record nor any later one was delivered.
     pub undelivered_from: u64,
     /// The records that were delivered and are not acknowledged.
     pub pending: Vec<PendingRecords>,
@@ -169,14 +171,15 @@ pub struct GroupReport {
     /// The number of all keys whose later messages wait, including unlisted ones.
     #[serde(default)]
     pub locked_count: u64,
-    /// The number of stored dead letters that are neither redriven nor dropped. For a NATS consumer that stores none, the
-    /// messages that it gave up.
+    /// The number of stored dead letters that were neither redriven nor dropped. If a NATS consumer stores no dead
+    /// letters, this is the number of messages that it stopped trying to deliver.
     #[serde(default)]
     pub open_letters: Option<u64>,
     /// The offsets of the newest messages that a NATS consumer has given up without a dead letter, newest first.
     #[serde(default)]
     pub given_up: Vec<u64>,
-    /// The offsets of the dead-letter topic that were redriven or dropped. Only the newest 1,024 ranges are listed.
+    /// The dead letters that were redriven or dropped, as offsets in the dead-letter topic. Only the newest 1,024
+    /// ranges are listed.
     #[serde(default)]
     pub settled: Vec<OffsetRange>,
     /// The details of a NATS consumer; `null` for other groups. A NATS consumer has no members or events, and has a
@@ -286,14 +289,14 @@ pub enum GroupEventKind {
     Joined,
     /// The member left while it held the records.
     Left,
-    /// The member received the records of a member that had left.
+    /// The member took over the records of another member, which had left the group.
     TookOver,
     TimedOut,
     Nacked,
     /// The member received records after a timeout, a `NACK` or a change of the leader.
     Redelivered,
     DeadLettered,
-    /// An event of a newer version.
+    /// A kind of event that only a newer version of Wiber knows.
     #[default]
     #[serde(other)]
     Unknown,
@@ -321,7 +324,7 @@ pub struct DeadLetter {
     pub preview: String,
 }
 
-/// A key whose messages wait from the offset `from` on.
+/// A key whose messages are waiting for an earlier message. `from` is the offset at which the waiting messages begin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LockedKey {
@@ -340,7 +343,8 @@ pub struct GroupList {
     pub matching: u64,
     /// Up to 100 of the matching groups, the least healthy first.
     pub groups: Vec<ListedGroup>,
-    /// The first 100 of the matching groups that a worker has deferred as a whole. Absent if there is none.
+    /// The matching groups that deliver nothing for now, because a worker has deferred the whole group. At most 100 are
+    /// listed. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deferred: Vec<DeferredGroup>,
 }

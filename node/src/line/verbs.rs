@@ -17,12 +17,12 @@ pub(super) enum Request<'a> {
     Command(Command<'a>),
     /// `CANCEL` with `--own`.
     CancelOwn(TopicCommand<'a>),
-    /// `READ`, and the offset of its `--before`.
+    /// A `READ` command with the option `--before`. The number is that option's offset.
     ReadBefore(ReadCommand<'a>, u64),
     /// A `SUBSCRIBE` with options that [`Command`] cannot represent. The flag is true if `--deletions` is set.
     Subscribe(KeySubscribeCommand<'a>, bool),
-    /// A command that writes a job, or its parse error. The error is kept in this variant because the verb decides
-    /// whether the connection can continue after it.
+    /// A command that writes a job, or the error from parsing it. The error stays in this variant so that the caller
+    /// knows the kind of command, which decides whether the connection can continue.
     JobWrite(Result<JobWrite<'a>, PublishError>),
     Job(Box<JobRequest>),
     Jobs(Box<JobsCommand>),

@@ -34,8 +34,8 @@ pub struct Revocations {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct UserRevocations {
-    /// Every connection that the user opened before this log index counts as revoked. This rule replaces the names that
-    /// were revoked up to this index, which are no longer in `names`.
+    /// Every connection that the user opened before this log index counts as revoked. So `names` does not need to keep
+    /// the connections that were revoked up to this index.
     forgotten_index: u64,
     /// Maps each revoked name to the index of the log entry that revoked it.
     names: BTreeMap<ConnectionName, u64>,

@@ -15,7 +15,8 @@ pub(crate) struct ExtraReserve {
     /// The part of `copied_bytes` whose originals are already purged. `for_copies` no longer includes these bytes, so
     /// `unspent_bytes` must not subtract them from it again.
     settled_bytes: u64,
-    /// The number of [`crate::ReserveLoan`]s. The reservation does not grow while any loan exists.
+    /// How many [`crate::ReserveLoan`]s currently borrow from the reserved disk space. While there are any, no more
+    /// space is reserved.
     pub(crate) loans: u32,
 }
 
@@ -28,7 +29,7 @@ impl ExtraReserve {
         }
     }
 
-    /// Returns how much of the space that is reserved for cleaning's copies is still unused.
+    /// Returns the unused part of the disk space that is reserved for the records that log cleaning copies.
     pub(crate) fn unspent_bytes(self) -> u64 {
         self.for_copies
             .saturating_sub(self.copied_bytes.saturating_sub(self.settled_bytes))

@@ -40,6 +40,6 @@ pub struct Mark {
     /// snapshot.
     pub from: u64,
     pub hash: u64,
-    /// The checksum of the entry at `index`. `None` if the entry was purged and only its mark is left.
+    /// The checksum of the entry at `index`. `None` if that entry has been purged from the log.
     pub entry_crc: Option<u32>,
 }

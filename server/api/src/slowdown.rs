@@ -21,22 +21,25 @@ const MIN_INCREASE_MS: f64 = 100.0;
 /// Without a deploy, the running time must increase by at least this much to count as a slowdown. A busy machine or a
 /// slow disk can add this much to any job.
 const BUSY_MACHINE_MS: f64 = 250.0;
-/// A rise must last at least this long, or it is only a spike. The history before the rise must also be this long, or
-/// it is only a single burst of jobs. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS` applies instead.
+/// The minimum duration of a slowdown, so that a spike does not count. The history before the slowdown must be equally
+/// long, so that a single burst of jobs is not taken as the normal speed. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS`
+/// applies instead.
 const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
-/// A deploy still explains a rise if the version's first worker joined up to this long before the rise.
+/// A deploy counts as the cause of a slowdown even if the new version's first worker joined up to this long before the
+/// slowdown.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
-/// A deploy still explains a rise if it comes up to this long after the rise's estimated time. During a deploy, this
-/// much time can pass without any job ending, so the rise can seem to start before the new version.
+/// A deploy counts as the cause of a slowdown even if it comes up to this long after the slowdown's estimated start.
+/// The estimate can be that much too early, because a deploy can cause a gap in which no job ends.
 const DEPLOY_GAP_MS: i64 = 120_000;
-/// An intermediate level that is shorter than this counts as part of the rise, as in a rolling deploy.
+/// The running time can rise in several steps, for example during a rolling deploy. A step that lasts less than this
+/// counts as part of a single rise.
 const MAX_RAMP_MS: i64 = 900_000;
-/// A level counts as the usual running time once it has this many attempts and has lasted for `SETTLED_MS`. Earlier
-/// levels then no longer matter.
+/// A period with a steady running time becomes the new normal once it has this many attempts and has lasted for
+/// `SETTLED_MS`. Earlier periods are then ignored.
 const SETTLED_ATTEMPTS: u64 = 30;
 const SETTLED_MS: i64 = 3_600_000;
-/// A name has recovered when this many of its newest attempts were fast.
+/// The slowdown of a job name is over when this many of its newest attempts are fast on average.
 const RECOVERY_ATTEMPTS: u64 = 10;
 /// Maximum number of slow names that are listed. Further slow names are only counted.
 const MAX_SLOW_NAMES: usize = 20;
@@ -51,11 +54,12 @@ pub struct Slowdowns {
     pub stale: bool,
     /// Whether queues may be missing, because the cluster has reached its limit for job statistics.
     pub full: bool,
-    /// The number of names that have become slow.
+    /// The number of job names whose jobs have become slow.
     pub slower_count: u64,
-    /// Up to 20 of the names that have become slow, the largest factor first.
+    /// Up to 20 of the job names whose jobs have become slow, starting with the one that slowed down by the largest
+    /// factor.
     pub slower: Vec<RunningTime>,
-    /// Of the other names, the three that take longest.
+    /// The three job names with the longest running times, among those that have not become slower.
     pub longest: Vec<RunningTime>,
 }
 
@@ -68,18 +72,18 @@ pub struct RunningTime {
     pub name: Option<String>,
     /// Whether this entry sums up all job names that have no statistics of their own.
     pub others: bool,
-    /// The mean of the attempts since the running time last changed.
+    /// The mean running time of the attempts, counted since the last time that the jobs became slower or faster.
     pub mean_ms: u64,
     pub slowdown: Option<Slowdown>,
 }
 
-/// A rise of the running time that still lasts.
+/// An ongoing increase in the time that jobs take to run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Slowdown {
     /// The mean running time before the rise.
     pub before_ms: u64,
-    /// The time of the deploy, or else an estimate.
+    /// When the slowdown began: the time of the deploy that coincided with it, or an estimate if there was no deploy.
     pub since_ms: i64,
     /// The version that was deployed at the time of the rise, if any.
     pub version: Option<String>,
@@ -113,8 +117,8 @@ impl RunningTime {
     pub fn from_figures(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
         let periods = levels::periods(name, now_ms);
         let levels = levels::divide_into_levels(&periods);
-        // If no slowdown leads to the newest level, drop the newest rising levels one by one and search again.
-        // Otherwise a short spike on top of a slowdown would hide the slowdown.
+        // A short spike on top of a slowdown can hide the slowdown. So if none is found, ignore the newest rise in
+        // running time and search again, one rise at a time.
         let rises = levels
             .windows(2)
             .rev()
@@ -173,9 +177,9 @@ fn pooled_sample(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
-/// Returns whether the last of `levels` can serve as the baseline: a usual running time that is much shorter than that
-/// of `now`. A short dip does not qualify. Neither does a run of jobs that were fast by chance, nor a level where most
-/// attempts failed.
+/// Returns whether the last of `levels` (periods with a steady running time) can serve as the baseline for a slowdown.
+/// It must be much faster than `now`, and must have been the normal state. That rules out a short dip, jobs that were
+/// fast by chance, and a period in which most attempts failed.
 fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     let is_fast =
         |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);
@@ -202,7 +206,8 @@ fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     })
 }
 
-/// Detects a recovery early, before there are enough fast attempts to form a new level.
+/// Returns whether the newest attempts are fast again. This detects the end of a slowdown early, before there are
+/// enough attempts to establish a new steady running time.
 fn has_recovered(periods: &[Period], slowdown: &Slowdown) -> bool {
     let mut newest = Sample::default();
     for period in periods.iter().rev() {
@@ -236,8 +241,8 @@ impl Rise {
             |of: Period, share: f64| (as_float(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
         let (fast, slow) = (before.last, after[0].first);
         Self {
-            // Also subtract the running time (`slow_ms`). An attempt is counted when it ends, so the first slow attempt
-            // began that much earlier.
+            // Also subtract the running time (`slow_ms`), because the statistics date each attempt by its end. The
+            // first slow attempt began that much earlier.
             earliest_ms: fast.end_ms + part_ms(slow, 1.0 - slow_share(slow) - doubt(slow))
                 - part_ms(fast, slow_share(fast) + doubt(fast))
                 - (DEPLOY_LEAD_MS + slow_ms) as i64,

@@ -1,7 +1,7 @@
 //! The recent records of one subscription, and the readers that wait for more. Does no I/O and reads no clock.
 //!
-//! A *position* is an offset, or a Lamport time for a pattern of topics. A reader's position is the lowest position that it
-//! still wants.
+//! A record's *position* is its offset, or its Lamport time if the subscription is to a pattern of topics. A reader's
+//! position is that of the next record that it wants.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use super::event::Record;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     ClusterReplaced,
-    /// The topic began at offset 1 again.
+    /// The topic's offsets have restarted at 1.
     Restarted,
     /// The shared feed was dissolved, and each reader continues with its own subscription.
     Dissolved,
@@ -69,8 +69,10 @@ impl TopicIncarnation {
         }
     }
 
-    /// Returns whether the node that reported `origin` is behind and still has an earlier topic of the same name.
-    /// Compares the node's applied index, because in log format 1 every topic reports the creation index 0.
+    /// Returns whether `origin` comes from a lagging node, which still has an earlier topic of the same name.
+    ///
+    /// Decides by the node's applied index. The topic's creation index would not work, because it is always 0 in log
+    /// format 1.
     pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
@@ -221,8 +223,9 @@ impl Feed {
             && cluster == Some(&state.numbering.cluster)
     }
 
-    /// Returns an `EndReason` if the topic's `end` shows that the cluster was replaced or that the offsets restarted.
-    /// `end` can reveal this before the feed's own node reports it.
+    /// Returns an `EndReason` if this feed is outdated, because the cluster was replaced or the topic's offsets
+    /// restarted. Decides from `end`, a report of where the topic ends, which can show this before the feed's own node
+    /// does.
     pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
@@ -239,7 +242,7 @@ pub(super) enum NextStep {
     Disconnected(Arc<str>),
     /// The record at the cursor's position, and the number of records after it. The reader must advance the position.
     Record(Arc<Record>, u64),
-    /// The records below this position are only in the log.
+    /// The reader is behind the feed. It must read the records below this position from the log.
     Behind(u64),
     /// For the feed of a pattern: some records after the reader's position were deleted.
     Deleted,
@@ -254,8 +257,8 @@ pub(super) struct FeedCursor {
     /// Records below this position were stored before the reader joined. The reader must read them from the log,
     /// because the feed's copies could include records that were deleted since.
     floor: u64,
-    /// The reader's key, and a skip position. Up to that position, the feed has skipped records of other keys without
-    /// waking the reader.
+    /// For a reader of a single key: that key, and the position up to which the feed has only had records of other
+    /// keys. The reader is not woken for those records, and can skip them.
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
     /// The connection state that was last reported to the reader.
     pub is_connected: bool,

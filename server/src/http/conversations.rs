@@ -158,7 +158,7 @@ struct NewReadMarker {
     person: String,
     /// The other person.
     with: Option<String>,
-    /// The conversation's topic, in place of `with`.
+    /// The conversation's topic. Give it instead of the field `with`.
     topic: Option<String>,
     /// The last message that was read. The default is the newest one.
     offset: Option<u64>,
@@ -174,7 +174,7 @@ from_params!(NewReadMarker {
 #[derive(Serialize, JsonSchema)]
 struct ReadMarker {
     topic: String,
-    /// The offset at which the marker stands now.
+    /// The offset of the last message that is now marked as read.
     read: u64,
 }
 

@@ -99,7 +99,8 @@ async fn declare(
     Ok((Extension(IsRoutine(!may_change)), Json(queue)))
 }
 
-/// Returns the queue as `role` may see it. The setting `keys` can name a key, which the role `look` may not see.
+/// Returns the queue without the parts that `role` must not see. The role `look` must not see message keys, so the
+/// setting `keys` is hidden from it.
 fn redact_for_role(role: UserRole, mut queue: Queue) -> Queue {
     if role == UserRole::Look {
         wiber_protocol::text::hide(&mut queue.settings.keys);

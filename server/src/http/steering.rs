@@ -36,11 +36,12 @@ pub(super) fn routes() -> Routes<GatewayState> {
 struct JobsQuery {
     /// Lists only the jobs in this state.
     state: Option<JobState>,
-    /// Lists only the jobs of this lane. The role `look` may not use this, `find` and `kind`.
+    /// Lists only the jobs of this lane. Users with the role `look` cannot use `lane`, `find` or `kind`.
     lane: Option<String>,
     /// Lists only the jobs whose id, key, error or body contains this text. A page may then be short although more follow.
     find: Option<String>,
-    /// Lists only the jobs with this kind of error, from `…/errors`. A page may then be short although more jobs follow.
+    /// Lists only the jobs with this kind of error. `…/errors` lists the kinds. With this filter, a short page does not
+    /// mean that it is the last one.
     kind: Option<String>,
     /// Instead of `after`: lists the dead jobs in the order of their dead letters, starting after this offset of the
     /// dead-letter topic. This also finds jobs that died before log format 4.
@@ -91,7 +92,8 @@ async fn list(
 struct Run {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all retrying jobs. This also ends the deferrals of the group and its lanes.
+    /// Runs all jobs that wait for a retry. Give it instead of `offsets`. If a worker has deferred the group or its
+    /// lanes, they resume too.
     #[schemars(with = "Option<bool>")]
     all: bool,
 }
@@ -103,7 +105,7 @@ from_params!(Run {
 
 #[derive(Serialize, JsonSchema)]
 struct RunResult {
-    /// The number of retrying jobs that this request has made due.
+    /// The number of jobs that were waiting for a retry and can now run at once.
     run: u64,
 }
 
@@ -130,7 +132,8 @@ async fn run(
 struct Cancel {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all jobs of this key that have not ended, and the dead job that parks the key.
+    /// Cancels all unfinished jobs with this key, and also the dead job that blocks the key. Give it instead of
+    /// `offsets`.
     key: Option<String>,
 }
 

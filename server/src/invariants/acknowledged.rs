@@ -1,9 +1,9 @@
-//! Checks that every acknowledged entry is stored on a majority. A publisher gets its OK when its entry is committed. So
-//! each commit index that a leader reports is a *claim* that a majority has flushed the log up to that index.
+//! Checks that every acknowledged entry is stored on a majority. A publisher gets its OK when its entry is committed.
+//! So each commit index that a leader reports is a *claim* that a majority has flushed the log up to that index.
 //!
-//! The claim passes when a majority of the voters report the flush themselves. A low flushed index alone does not refute the
-//! claim, because the report may be older than the commit. It counts against the claim only if the same report already shows
-//! the commit.
+//! The claim passes when a majority of the voters report the flush themselves. A voter that reports a lower flushed
+//! index counts against the claim only if its report also shows the commit. Otherwise the report might just be older
+//! than the commit.
 
 use std::collections::VecDeque;
 
@@ -15,13 +15,15 @@ use wiber_protocol::{
 
 use super::{Outcome, has_entry, violation};
 
-/// Beyond this number of undecided claims, the oldest one is dropped without being counted.
+/// The maximum number of commits, as reported by leaders, that still wait to be verified. Beyond it, the oldest is
+/// dropped and counts as neither passed nor failed.
 const MAX_OPEN_CLAIMS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct CommitClaims {
     open: VecDeque<CommitClaim>,
-    /// The highest claim so far. Every leader of a later term must have the claimed entry in its log.
+    /// The highest commit that any leader has reported so far. Every leader of a later term must have that entry in its
+    /// log.
     highest: Option<CommitClaim>,
 }
 
@@ -45,7 +47,7 @@ enum FlushState {
     Unknown,
     /// The voter itself has reported that the entry is flushed.
     Flushed,
-    /// The voter had not confirmed or not flushed the entry when it was committed.
+    /// When the entry was committed, the voter had not yet both confirmed and flushed it.
     Late,
 }
 
@@ -93,8 +95,8 @@ impl CommitClaims {
 }
 
 impl CommitClaim {
-    /// Returns a claim if the node, as leader, has committed an entry of its own term since the report `before`. The
-    /// claim needs a majority of the voters in `status.members`.
+    /// If the node is the leader and has committed an entry of its own term since the report `before`, returns that
+    /// commit for verification. A majority of the voters in `status.members` must then confirm it.
     fn from_reports(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;
         let index = audit.commit_index;

@@ -37,8 +37,8 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         let count = board.counts.read().of(state);
         (count > 0).then(|| actions::all_jobs_phrase(count, state.word()))?
     };
-    // To act on all dead jobs, select them through the group instead of the queue. The group still tracks a dead job
-    // after the job's details were deleted.
+    // To act on all dead jobs, select them through the queue's consumer group. A search of the queue would miss the
+    // dead jobs whose details were deleted, but the group still tracks them.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
         JobSelection::Matching(Filter {
             state: JobState::Dead,

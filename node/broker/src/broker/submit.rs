@@ -31,9 +31,9 @@ pub(crate) struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether these records are traced in full: every node then logs each step of their processing.
     pub is_followed: bool,
-    /// If true, the records wait for room in the queue without a timeout. The commit timeout starts only once they are
-    /// queued for a leader. This is for publishers that do not always ask for a reply, because they would not notice
-    /// dropped records.
+    /// If true, the records wait for room in the queue for as long as it takes, and only then does the commit timeout
+    /// start. Set it for publishers that might not ask for a reply, and so would not notice records that a timeout has
+    /// dropped.
     pub is_patient: bool,
 }
 

@@ -70,8 +70,8 @@ fn due_dead_letters(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    // On a full disk, write only the dead letters of queues. The dead letter of any other topic would be refused, and a
-    // single refusal fails the whole commit.
+    // On a full disk, write dead letters only for queues. The cluster would refuse a dead letter for a topic that is
+    // not a queue, and a single refusal fails the whole commit.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(MAX_LETTERS_PER_COMMIT)

@@ -20,8 +20,8 @@ use wiber_folder::atomic_file::error_with_path;
 pub(crate) use self::form::{Locator, LocatorDraft, Row, TopicHash};
 use super::{Damage, Index, not_found};
 
-/// The suffix makes a locator look like a temporary file. So after a downgrade, a release without locators deletes them
-/// at startup. Otherwise they would become stale when that release deletes records.
+/// The suffix makes a locator file look temporary, so that an older release deletes it at startup after a downgrade.
+/// That release does not maintain locators, so they would become stale when it deletes records.
 const SUFFIX: &str = ".locator.tmp";
 
 /// The headers of the usable locator files, which store the position of each record in the log. Each file covers a
@@ -29,8 +29,8 @@ const SUFFIX: &str = ".locator.tmp";
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
-    /// Set when a reader has found no locator for a sealed index segment. The task that writes locators then shortens
-    /// its pause.
+    /// Set when a reader needed a locator file for a completed index segment, and there was none. The background task
+    /// that writes these files then runs sooner.
     pub is_missed: AtomicBool,
 }
 
@@ -75,8 +75,8 @@ impl Index {
         Ok(files)
     }
 
-    /// Loads the usable locators, and deletes all others. A locator is usable if it starts at or after the entry
-    /// `next`, belongs to this log, and overlaps no loaded locator.
+    /// Loads the usable locator files, which index ranges of the log, and deletes the unusable ones. A file is usable
+    /// if it belongs to this log, starts at or after the entry `next`, and overlaps no file that is already loaded.
     pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
         for (first_index, path) in self.locator_files()? {
             match (first_index >= next).then(|| self.read_locator(&path)) {
@@ -104,8 +104,8 @@ impl Index {
         Ok(locator)
     }
 
-    /// Writes a locator, replacing the existing locators that start within its range of entries. Fails with `NotFound` if a
-    /// cut has deleted the entries meanwhile.
+    /// Writes a locator file, which indexes the records in a range of log entries. Replaces the existing files that
+    /// start within that range. Fails with `NotFound` if the entries have been deleted from the log meanwhile.
     pub(crate) fn save_locator(&self, draft: LocatorDraft) -> io::Result<()> {
         let (locator, bytes) = draft.encode();
         let written = self.writing.lock();
@@ -129,8 +129,8 @@ impl Index {
             .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
     }
 
-    /// Reads a topic's rows at or after `offset` from one bucket of the locator. The topic can have further rows in
-    /// other buckets. Blocks.
+    /// Looks up where a topic's records from `offset` on are stored in the log. Reads only one bucket (section) of the
+    /// locator file, so the result can be incomplete. Blocks.
     pub(crate) fn locate(
         &self,
         locator: &Locator,

@@ -186,8 +186,8 @@ fn append_blanks(store: &LogStore, count: u64) {
     stored.expect("a log that takes entries");
 }
 
-/// The engine keeps the whole `entries_stream` in memory. So the stream must stay small, or a node that is far behind
-/// would load its whole log.
+/// The engine loads everything that `entries_stream` returns into memory. So the stream must return little data.
+/// Otherwise a node that is far behind would load its whole log.
 #[tokio::test]
 async fn the_engine_gets_no_content_of_the_entries_to_apply_and_few_of_a_long_range() {
     let (_folder, mut store, mut machine) = Builder.build().await.expect("a store");

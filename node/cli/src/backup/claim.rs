@@ -54,7 +54,7 @@ pub(super) struct OccupiedByOtherCluster {
     own: ClusterId,
 }
 
-/// The store or the cluster has changed unexpectedly, so this writer must claim the store again.
+/// The backup store or the cluster has changed unexpectedly, so this process must register as the store's writer again.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Changed {
     /// The store was emptied, or another writer has used it in the meantime.
@@ -111,7 +111,7 @@ impl Writer {
     }
 }
 
-/// Fails unless this writer still holds the claim on the store.
+/// Fails unless the backup store still names this process as its writer.
 pub(super) fn check(store: &Store) -> anyhow::Result<()> {
     match Head::read(store)?.map(|head| head.map(|head| head.writer)) {
         None | Some(Ok(None)) => bail!(Changed::Head(store.to_string())),

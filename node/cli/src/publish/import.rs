@@ -1,8 +1,10 @@
 //! `wiber import`: stores each line of `wiber export` exactly once.
 //!
-//! Each atomic batch also stores a *mark* for each of its topics. The mark records the import's progress in that topic.
-//! Deduplication by message id cannot replace the marks, for two reasons. The cluster forgets ids after a while, so a
-//! late retry would store records twice. And it keeps the ids when a topic is purged, so a new import would skip
+//! To achieve that, each atomic batch also stores a *mark* for each of its topics, which says how far the import has
+//! come in that topic.
+//!
+//! Deduplication by message id would not work, for two reasons. The cluster forgets ids after a while, so a late retry
+//! would store records twice. And the cluster remembers ids even after a topic is purged, so a new import would skip
 //! records.
 
 mod mark;
@@ -39,11 +41,11 @@ use crate::{
     topic,
 };
 
-/// A batch is sent once it has this many messages. The limit for an atomic batch is 1,000, and one input line can add
-/// three messages: a record and two marks.
+/// A batch is sent once it has this many messages. This keeps it within the limit of 1,000 for an atomic batch, because
+/// one more input line adds at most three messages.
 const BATCH_MESSAGES: usize = 998;
-/// The description that a topic has until the import sets its limits. A repeated import recognises an unfinished topic by
-/// this text.
+/// A temporary description for a topic whose limits the import has not set yet. If the import is run again, it finds
+/// the unfinished topics by this text.
 const UNFINISHED_DESCRIPTION: &str = "`wiber import` has not finished this topic, so it has no limits yet";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -85,7 +87,7 @@ struct Import {
     topics: BTreeSet<String>,
     /// Whether the input has had the start line of an export, but not yet its end line.
     is_open: bool,
-    /// The value of `read` at the most recent start line or end line of an export.
+    /// The number of records that had been read when the input last had a line that starts or ends an export.
     read_before: u64,
     /// `(topic, settings to apply once its records are stored)`.
     unfinished: Vec<(String, TopicChanges)>,
@@ -281,9 +283,9 @@ impl Import {
     }
 }
 
-/// Creates a topic. Some topics refuse records at their limits, and the export can contain more records than the limits
-/// allow. Such a topic is created without limits, and this function returns the limits. The caller must set them after
-/// the import.
+/// Creates a topic for the import. If the topic's limits would make it refuse records, it is created without them,
+/// because the export can contain more records than they allow. The limits are then returned, and the caller must set
+/// them after the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {

@@ -122,8 +122,8 @@ impl NewJob {
         Self { options, ..self }
     }
 
-    /// Turns the job into a message for `queue`, to be sent in a [batch](crate::Client::send_batch) or a
-    /// [finish](crate::Group::finish). Both calls declare `queue` if it does not exist.
+    /// Turns the job into a message for `queue`, to be sent with [`send_batch`](crate::Client::send_batch) or
+    /// [`finish`](crate::Group::finish). Both calls declare `queue` if it does not exist.
     #[must_use]
     pub fn to(self, queue: impl Into<String>) -> Publish {
         Publish {
@@ -145,9 +145,10 @@ impl Publish {
         }
     }
 
-    /// Turns a job into a plain message, for a cluster below log format 5. Adds the same headers that a node would add
-    /// in format 5. So if the cluster switches to format 5 between two attempts, both attempts still have the same
-    /// content.
+    /// Turns a job into a plain message, for a cluster below log format 5.
+    ///
+    /// Adds the headers that a node in format 5 would add. A resent job then has the same content as before, even if
+    /// the cluster has switched to format 5 in between.
     pub(crate) fn make_plain(&mut self) {
         let Some(job) = self.job.take() else { return };
         self.headers

@@ -79,8 +79,8 @@ impl Client {
         let handle = member.handle();
         let most = options.in_flight();
         let mut answers = FuturesUnordered::new();
-        // The offsets and ids of the requests whose answers are being computed. The id is needed because in a new
-        // cluster, an offset can belong to another request.
+        // The `(offset, id)` of each request whose answer is being computed. The offset alone is not enough: if the
+        // cluster is replaced by a new one, the same offset can belong to a different request.
         let mut computing = HashSet::new();
         let mut pulse = PauseMeter::new();
         loop {

@@ -1,5 +1,6 @@
-//! The scripts of the lessons. A lesson's intact run and its broken run inject the same faults. Each script asserts the
-//! claims in its captions. Its client retries a request only if the request got no `OK`.
+//! The scripts of the lessons. Each lesson runs twice with the same faults: once with correct nodes, and once with a
+//! deliberate bug. Each script asserts what its captions claim. The script's client retries a request only if it got no
+//! `OK`.
 
 use std::pin::Pin;
 
@@ -25,7 +26,7 @@ pub(crate) struct Script {
     /// The bug that the broken run turns on, and a description of how the nodes behave with it.
     pub(crate) bug: Option<(Mutant, &'static str)>,
     pub(crate) nodes: u16,
-    /// Plays the steps after [`play_opening`]. The second argument is true in the broken run.
+    /// Plays the steps after [`play_opening`]. The second argument is true if the lesson's deliberate bug is turned on.
     pub(crate) play: fn(&mut Stage, bool) -> ScriptFuture<'_>,
 }
 

@@ -1,5 +1,5 @@
-//! Measures the speed rows of the results: latency and throughput of publishes, with few or many messages in flight,
-//! and with large messages.
+//! Measures the latency and throughput of publishes for the results table: with few or many messages in flight, and
+//! with large messages.
 
 use wiber_cli::bench::{Load, Outcome, publish};
 
@@ -9,7 +9,8 @@ use super::{Bench, Figure, Plan, Row};
 const WARM_UP_MESSAGES: u64 = 500;
 
 impl Bench<'_> {
-    /// Runs a load through the leader, and adds the acknowledged messages to the ledger. Fails if any message fails.
+    /// Publishes `load` through the leader, and records the acknowledged messages in `self.ledger`. Fails if any
+    /// message fails.
     pub(super) fn publish(&mut self, load: &Load) -> anyhow::Result<Outcome> {
         let leader = self.cluster.leader()?;
         let node = self.cluster.nodes()[leader].clone();
@@ -41,7 +42,7 @@ pub(super) fn parallel_load(topic: &str, count: u64) -> Load {
     load(topic, 256, 4096, 8, count)
 }
 
-/// Returns the load of a speed row.
+/// Returns the workload for one of the speed measurements, each of which is a row of the results table.
 pub(super) fn load_of(row: Row, plan: &Plan) -> Load {
     let load = match row {
         Row::Latency => load(row.name(), 256, 1, 1, plan.latency_messages),
@@ -63,7 +64,7 @@ pub(super) fn warm_up(load: &Load) -> Load {
     }
 }
 
-/// Returns the name, the value and the unit of a speed row's figure.
+/// Returns the label, the value and the unit to show in the results table for one speed measurement.
 pub(super) fn headline(row: Row, load: &Load, outcome: &Outcome) -> (&'static str, f64, &'static str) {
     let rate = outcome.per_second();
     match row {

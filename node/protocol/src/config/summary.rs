@@ -15,9 +15,10 @@ use crate::{
     upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS, Policy},
 };
 
-/// The key of the limit `max_ended_jobs`. The summary stores this limit only in `keys`, not in `limits`, so that older
-/// nodes can read the summary. The key is left out if it has the default value, so that older and newer nodes make the
-/// same summary of the same file.
+/// The key of the limit `max_ended_jobs`, which older nodes do not know. For compatibility with them:
+///
+/// - The summary stores it only in `keys`, not in `limits`, so that they can still read the summary.
+/// - The summary omits it if it has the default value, so that old and new nodes summarise the same file alike.
 const MAX_ENDED_JOBS: &str = "limits.max_ended_jobs";
 
 /// The keys of a configuration file that should be the same on all nodes.

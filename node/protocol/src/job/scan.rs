@@ -14,7 +14,8 @@ pub struct JobScan {
     pub looked: u64,
     /// The time of the last job that this step has examined. No job that remains to be examined is newer.
     pub reached_ms: Option<i64>,
-    /// The newest job whose id equals the search text: its time and its details. Set only in the first step.
+    /// The time and the details of the newest job whose id equals the search text. Set only on the first page of a
+    /// search.
     pub exact: Option<Box<(i64, JobRecord)>>,
     /// One item for each job on the page, with the job's position in the search.
     pub places: Vec<ScanPlace>,
@@ -23,11 +24,11 @@ pub struct JobScan {
 /// Where a search has found a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanPlace {
-    /// When the job was enqueued, or when its delay has ended.
+    /// When the job was enqueued. For a delayed job, when its delay ended.
     pub at_ms: i64,
     /// A cursor. Pass it as `next` to start a search at this job.
     pub from: String,
-    /// The number of jobs that the step has looked at before this one.
+    /// How many jobs the search examined for this page before it reached this job.
     pub looked: u64,
     pub matched: Option<JobMatch>,
 }
@@ -38,7 +39,7 @@ pub struct ScanPlace {
 pub struct JobMatch {
     /// `data`, `key`, `name`, `unique`, `result`, `error` or `id`.
     pub field: String,
-    /// About 40 bytes before the match. `…` marks a cut, as in `after`.
+    /// About 40 bytes of text before the match. Here and in `after`, `…` shows where the text was shortened.
     pub before: String,
     /// The matching text, exactly as it appears in the job.
     pub text: String,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A worker list describes at most this many group memberships and pulls, and only counts the others.
 pub const MAX_LISTED_WORKERS: usize = 1_000;
-/// Maximum number of running jobs in a list, across all its memberships and pulls.
+/// Maximum number of running jobs in one list of workers, counted over all workers together.
 pub const MAX_LISTED_RUNNING: usize = 2_000;
 
 /// The workers that are connected, or have pulled jobs and not answered yet.
@@ -17,16 +17,18 @@ pub struct WorkerList {
     pub stale: bool,
     /// Sorted by name.
     pub workers: Vec<ListedWorker>,
-    /// The number of memberships and pulls beyond the first 1,000. Ask for one queue or one worker to see them.
+    /// How many group memberships and pulls were left out, because the list covers only the first 1,000.
+    /// Ask for one queue or one worker to see them.
     pub left_out: u64,
 }
 
-/// All memberships and pulls with the same name, host and version.
+/// One worker. Group memberships and pulls count as the same worker if they have the same name, host and version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ListedWorker {
-    /// The worker's name, or else its address, or `pull`, as in the attempts of a job.
+    /// The worker's name. A worker without one is listed under its address, or as `pull`. A job's attempts name their
+    /// workers in the same way.
     pub name: String,
     /// `null` unless the worker has reported it. The same holds for `version`.
     pub host: Option<String>,

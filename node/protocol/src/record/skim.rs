@@ -17,7 +17,7 @@ pub struct Skimmed {
     head: Head,
 }
 
-/// The name table from the start of a batch, and the index of the reader's topic in that table.
+/// The header of a batch: its table of topic and node names, and the index of the wanted topic in that table.
 #[derive(Clone)]
 pub struct Head {
     names: Arc<[Arc<str>]>,
@@ -55,7 +55,8 @@ impl Head {
         self.names.iter().map(|name| name.len() + 48).sum()
     }
 
-    /// Like [`Skimmed::new`], but `bytes` contains only consecutive records of the batch, without the head.
+    /// Like [`Skimmed::new`], but for a part of a batch: `bytes` contains a run of its records, and `self` is its
+    /// header.
     pub fn skim(
         &self,
         bytes: Bytes,

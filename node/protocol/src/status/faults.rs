@@ -49,7 +49,8 @@ pub struct Fault {
     /// For a link, the name of the receiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Milliseconds or percent; 1 for `cut` and `freeze`. 0 heals the fault.
+    /// The size of the fault, in milliseconds or percent, depending on its kind. `cut` and `freeze` have no size, and
+    /// use 1. The value 0 ends the fault.
     pub amount: i32,
 }
 

@@ -60,7 +60,8 @@ def _facts(value: Any, read: Any) -> dict[str, Any]:
         elif (type(own), how) in ((str, "arrives as UUID"), (UUID, "arrives as str")):
             fact = {type(own).__name__: str(own)}
         elif hasattr(own, "__pydantic_fields_set__") and (path or type(value) is not type(read)):
-            # If the subclass cannot be encoded, leave this note out. The possible change is then reported as a warning.
+            # If the subclass cannot be encoded, record nothing about it. A warning then says that the value may arrive
+            # changed.
             with contextlib.suppress(Misfit):
                 data = (notes := Notes()).run(_of_subclass(own.__class__).dump, own)
                 fact = {"class": type(own).__qualname__, "data": data, "notes": notes.found}

@@ -1,8 +1,8 @@
 """Code that all codecs share: errors, notes, and the check that a value survives the round trip.
 
-JSON cannot express some details of a value, such as which fields of a model are unset. We cannot add these
-details to the JSON, because other languages read it and a join identifies its children by it. So the details are
-sent separately, as *notes*. Older readers ignore the notes.
+*Notes* are the details of a value that JSON cannot express, such as which fields of a model are unset. They are
+sent separately, and older readers ignore them. They cannot go into the JSON, because other languages read that
+JSON, and a parent job identifies its child jobs by their JSON.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ class Codec(NamedTuple):
 
 
 def _in_runs(notes: dict[str, Any]) -> dict[str, Any]:
-    """Run-length encodes the notes: consecutive list items with the same note share one entry. That keeps the notes
-    of a long list small.
+    """Compresses the hints for decoding a value: consecutive list items with the same hint share one entry. So the
+    hints stay small even for a long list.
     """
     found, runs = dict[str, Any](), dict[Any, list[Any]]()
     for key, fact in notes.items():
@@ -92,7 +92,9 @@ class Notes:
         return base64.urlsafe_b64encode(text).decode().rstrip("=")
 
     def adopt(self) -> None:
-        """Merges these notes, from a trial dump, into the notes of the enclosing dump, under its current path."""
+        """Keeps the decoding hints of a trial encoding: adds them to the enclosing encoding's hints, at its current
+        path.
+        """
         if outer := _NOTES.get():
             outer.found.update({outer.path + key if ":" in key else key: fact for key, fact in self.found.items()})
             outer.is_doubtful |= self.is_doubtful
@@ -116,8 +118,8 @@ def doubt(is_doubtful: bool = True) -> None:
 
 
 def part(place: str | int, convert: Convert, value: Any, key: str | None = None) -> Any:
-    """Converts one part of a value. An error names the part by `place`. It never shows the `dict` key `key`, which
-    could be secret.
+    """Converts one part of a value. Error messages refer to the part as `place`. If the part is a `dict` entry,
+    `key` is its key, which errors never show because it could be secret.
     """
     if AS_IS.get(type(value)) is convert:
         return value
@@ -230,8 +232,8 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
 
 
 def change_of(sent: Any, read: Any) -> str | None:
-    """Describes one difference between `sent` and `read`. Prefers to report a changed value over a change in the
-    set of unset fields, because a changed value can cause that change too.
+    """Describes one difference between `sent` and `read`. A changed value takes precedence over a difference in
+    which fields are unset, because that difference can be a mere side effect of the changed value.
     """
     found = min(changes(sent, read), key=lambda change: change[2] == ALL_SET, default=None)
     # Leave out list positions, so that the same warning is not repeated for each item.
@@ -251,8 +253,8 @@ def unpacked(text: str) -> Notes:
 
 
 def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> tuple[Any, str]:
-    """Returns the JSON and the packed notes. Warns if the value would not survive the round trip, even with the
-    notes.
+    """Encodes `value`, and returns its JSON and the packed `notes` (the details that JSON cannot express). Warns if
+    decoding the two would not give back the same value.
     """
     sent = notes.run(codec.dump, value)
     if len(packed := notes.packed()) > room:
@@ -269,8 +271,8 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
 
 
 def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
-    """Encodes a result, a step's value or a signal. These have no headers, so their notes become a parameter of the
-    content type.
+    """Encodes a result, a step's value or a signal. The hints for decoding the value go into a parameter of the
+    content type, because these values have no headers to carry them.
     """
     if AS_IS.get(type(value)) is codec.dump:
         return encoded(value, what)

@@ -44,8 +44,8 @@ class Progress(TypedDict):
 
 
 class StepSummary(TypedDict):
-    """A summary of a step, a wait or a join. An `early` entry is a signal that arrived before the job began to wait
-    for it.
+    """A summary of a step, a wait, or a join (a wait for child jobs). The state `early` means that a signal arrived
+    before the job began to wait for it.
     """
 
     name: str
@@ -64,7 +64,9 @@ class StepRecord(StepSummary):
 
 
 class Parent(TypedDict):
-    """The parent of a child job, and the child's position in the parent's join."""
+    """The parent of a child job. `join` names the step in which the parent waits for its children, and `position`
+    is this child's position among them.
+    """
 
     queue: str
     id: str
@@ -148,7 +150,7 @@ class Steered:
 
 @dataclass
 class JobRef:
-    """Identifies a job. Its serial and its offset are valid only in `cluster`."""
+    """Identifies a job. `serial` and `offset` are numbers that `cluster` gave the job, and mean nothing elsewhere."""
 
     queue: str
     id: str
@@ -160,8 +162,8 @@ class JobRef:
         """Returns the command arguments that identify the job: its queue and id, plus `--serial` if the job belongs
         to `cluster`.
         """
-        # A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is
-        # twice the offset.
+        # A job handle from before log format 5 has an offset but no serial number. For a job without a delay, the
+        # serial number is twice the offset.
         serial = self.serial or (self.offset and 2 * self.offset)
         return f"{self.queue} {before_id}{self.id}" + (
             f" --serial {serial}" if serial and cluster == self.cluster else ""

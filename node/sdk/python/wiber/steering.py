@@ -36,9 +36,10 @@ class Steering:
 
     @property
     def _as_reader(self) -> bytes:
-        """Returns the queue declaration for read-only requests. This declaration changes no settings. If the full
-        declaration has already been sent, returns the full declaration instead, so that the client sends no
-        second declaration.
+        """Returns the queue declaration to send before a read-only request: normally one that changes no settings.
+
+        If the client has already sent the full declaration, returns that one instead, so that nothing is sent
+        again.
         """
         is_declared = self.client._cluster.declarations.has(self._declaration)
         return self._declaration if is_declared else by(self._declaration, "reader")

@@ -30,10 +30,10 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
         _, outcome, _, offset, *_ = f"{text} 0".split()
         return Stored(sent_id, outcome == "duplicate" and not is_own_id, int(offset) or None)
     job = json.loads(text.removeprefix("OK enqueued "))
-    # If this call generated the id, only a retry of this same call can have stored the job before. Do not report that
-    # as a duplicate.
+    # If this call generated the id, an existing job with that id comes from this call's own earlier try. Do not report
+    # it as a duplicate.
     #
-    # A job without a delay has an even serial, and its offset is half of that serial.
+    # The offset is derived from the job's serial number: a job without a delay has the serial number `2 * offset`.
     duplicate, serial = job["duplicate"] and not (is_own_id and job["id"] == sent_id), job.get("serial")
     return Stored(job["id"], duplicate, serial // 2 if serial and serial % 2 == 0 else None, serial)
 

@@ -108,7 +108,7 @@ export class Defer extends Named {
  * must throw it again.
  */
 export class Sleeping extends Named {
-  /** `step` is the name of the wait or the join. */
+  /** `step` is the name of the step in which the job sleeps: a plain wait, or a wait for child jobs. */
   constructor(readonly step: string) {
     super(`the job sleeps in ${step}`);
   }
@@ -118,8 +118,10 @@ export class Sleeping extends Named {
 export class Reject extends Named {}
 
 /**
- * The data is invalid for its task, step or wait. When an enqueue throws this error, nothing is stored. In a
- * handler, invalid stored data fails the attempt, and an invalid new value makes the job dead.
+ * The data is invalid for its task, step or wait.
+ *
+ * If an enqueue throws this error, nothing is stored. In a handler, the effect depends on the data: reading invalid
+ * stored data fails only the attempt, but storing an invalid new value makes the job dead.
  */
 export class InvalidData extends Reject {}
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Maximum number of busy subscriptions that run before the node's other tasks can run. A commit passes through a dozen
-/// tasks, one after another. Without this limit, each of those tasks would wait behind all busy subscriptions.
+/// At most this many busy subscriptions run before the node's other tasks get a turn. This keeps commits fast: a commit
+/// passes through a dozen tasks in sequence, and each of them would otherwise wait behind all busy subscriptions.
 pub(in crate::line) const MAX_CONCURRENT_SUBSCRIPTIONS: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// The shortest pause between two pages. A computed pause below this is skipped.

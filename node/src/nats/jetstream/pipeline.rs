@@ -42,8 +42,8 @@ pub(super) enum QueuedRequest {
 enum StartedRequest {
     /// A submitted batch. Its `oneshot::Sender` is dropped to signal that the batch has its result.
     Batch(Submitted, oneshot::Sender<()>),
-    /// An API request. Dropping its `oneshot::Sender` signals that the request is answered, which releases the later
-    /// steps that wait for this request.
+    /// An API request. Its `oneshot::Sender` is dropped once the request is answered, so that the items queued behind
+    /// it can proceed.
     Call(ApiCall, Option<oneshot::Sender<()>>),
 }
 
@@ -102,8 +102,8 @@ async fn submit(
 }
 
 async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Receiver<StartedRequest>) {
-    // Cache the `Streams` of the last request. Requests that were already queued when it was fetched reuse it, so they
-    // share one read index.
+    // Cache the last fetched `Streams`, because each fetch needs a confirmation from the leader. A request can reuse
+    // the cached value if the request was already queued before the fetch.
     let mut known: Option<Streams> = None;
     while let Some(step) = waiting.recv().await {
         yield_if_slice_used().await;

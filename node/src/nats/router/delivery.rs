@@ -18,8 +18,8 @@ use crate::nats::op::Message;
 #[derive(Default)]
 struct Receivers<'a> {
     clients: Vec<Key>,
-    /// The nodes that receive the message. Each is listed with the queue groups that it serves: it delivers the message
-    /// to one member of each.
+    /// Each node that receives the message, with a list of queue groups. The node delivers the message to one member of
+    /// each listed group.
     nodes: Vec<(RaftId, Vec<&'a str>)>,
     /// Whether at least one receiver is a real subscriber, rather than an observer that only gets copies.
     is_wanted: bool,
@@ -39,8 +39,8 @@ pub(super) enum Sender {
     Anybody,
     /// A client that does not want its own messages.
     Deaf(ConnectionId),
-    /// A push consumer. In a queue group, a member on this node is preferred, because the consumer can see the backlog
-    /// of local members only.
+    /// The sender is a push consumer. In a queue group, its messages preferably go to a member on this node, because
+    /// the consumer cannot see the backlog of members on other nodes.
     Consumer,
 }
 
@@ -175,8 +175,8 @@ impl Router {
         is_wanted
     }
 
-    /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
-    /// `queues`.
+    /// Delivers a message from another node on this node: to every subscriber that is not in a queue group, and to one
+    /// member of each group in `queues`.
     pub(in crate::nats) fn receive(&mut self, to: Option<&str>, message: &Message<'_>, queues: &[String]) {
         self.count_lookup();
         let mut clients = Vec::new();

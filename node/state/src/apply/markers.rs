@@ -1,5 +1,5 @@
-//! Deletes read markers together with their conversation. A marker's key contains the names of the two participants, so
-//! a leftover marker would keep those names after the conversation was deleted.
+//! Deletes read markers together with their conversation. Otherwise the two participants' names, which are part of a
+//! marker's key, would stay stored after the conversation was deleted.
 //!
 //! Markers exist only from log format 6 on, so these rules change nothing in an older format.
 

@@ -11,8 +11,8 @@ pub(super) const MAX_ITEMS: usize = 256;
 struct Column {
     base: u64,
     step: u32,
-    /// The bit position where this column's value starts within a packed item. The value is stored as its distance from
-    /// the line `base + slot * step`, and is `bits` bits wide.
+    /// The bit position of this column within a packed item. The column takes `bits` bits. They store how far the value
+    /// is from its linear estimate: `base` plus `step` times the item's position in the page.
     shift: u16,
     bits: u16,
 }
@@ -21,7 +21,7 @@ struct Column {
 pub(super) struct Page<const N: usize> {
     columns: [Column; N],
     words: Box<[u64]>,
-    /// A bit for each slot whose item is not removed.
+    /// One bit for each position in the page. It is set while the item there has not been removed.
     live: [u64; MAX_ITEMS / 64],
     item_bits: u16,
     slots: u16,
@@ -100,7 +100,7 @@ impl<const N: usize> Page<N> {
         (bit / 64, bit % 64)
     }
 
-    /// Returns the value in `column` of the item in `slot`, even if the item is removed.
+    /// Returns one column's value for the item at position `slot`. Works even if the item has been removed.
     pub(super) fn column_value(&self, slot: usize, column: usize) -> u64 {
         let column = self.columns[column];
         if column.bits == 0 {
@@ -172,7 +172,7 @@ impl<const N: usize> Page<N> {
     }
 }
 
-/// Returns a mask in which the bits of all slots before `slot` are set.
+/// Returns a bit mask in which exactly the lowest `slot` bits are set.
 fn mask_below(slot: usize) -> [u64; MAX_ITEMS / 64] {
     std::array::from_fn(|word| match slot.saturating_sub(word * 64) {
         bits @ ..64 => (1 << bits) - 1,

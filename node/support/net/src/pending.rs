@@ -72,8 +72,10 @@ impl PendingSlot {
             .ok()?
     }
 
-    /// Completes if the connection must be closed, because it was evicted or its login timed out. The caller cancels
-    /// `authenticated` after a successful login. In that case this future frees the slot and never completes.
+    /// Completes if the connection must be closed, because it was evicted or its login timed out.
+    ///
+    /// After a successful login, the caller cancels `authenticated`. The connection then stops counting as
+    /// unauthenticated, and this future never completes.
     pub async fn await_expiry(self, authenticated: CancellationToken) {
         self.run(authenticated.cancelled()).await;
         drop(self);

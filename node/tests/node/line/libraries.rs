@@ -78,7 +78,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     conn.ask("PUB q runs");
     let running = frozen.line();
     assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
-    // Delay the job. When it is delivered, the worker's last command is then too old to prove that the worker is alive.
+    // Delay the job, so that by its delivery the worker's last command is too old to prove that the worker is alive.
     conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
     assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
 
@@ -95,8 +95,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     assert_eq!(conn.ask(&ack), "OK acked q workers 1");
 }
 
-/// Regression: when a worker answered its previous job, the node treated that answer as proof that the worker was still
-/// alive for the next job.
+/// A worker's answer to one job must not count as proof that the worker is still alive when it gets the next job.
 #[test]
 fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
     let cluster = start_single_node();

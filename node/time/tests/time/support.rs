@@ -251,8 +251,8 @@ impl World {
                 let now = self.now_of(to);
                 let mut answer = self.nodes[to].clock_sync.answer_probe(now.mono_ns, &now);
                 if self.nodes[to].is_older || self.nodes[from].is_older {
-                    // Simulate an older release. It does not announce that cluster time should go back, and it ignores
-                    // this announcement from other nodes.
+                    // Simulate an older release, which neither sends nor understands the announcement that cluster time
+                    // should go back.
                     answer.may_found &= answer.course.is_none();
                 }
                 if let Some(delay_ns) = self.random_delay_ns().filter(|_| !self.cut[to][from]) {

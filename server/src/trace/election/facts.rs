@@ -12,7 +12,7 @@ use crate::trace::{
 /// A node's vote requests within this time count as one round. The value is below 20 ms, the shortest wait before a
 /// node repeats a failed round.
 const VOTE_ROUND_US: i64 = 15_000;
-/// Maximum time between a round of pre-votes and the first vote. An earlier round did not lead to this election.
+/// A round of pre-votes counts as part of an election only if it came at most this long before the first vote.
 const MAX_PRE_VOTE_AGE_US: i64 = 2_000_000;
 
 /// Why an election began.
@@ -199,9 +199,10 @@ impl<'a> ElectionFacts<'a> {
         facts
     }
 
-    /// Returns the rounds that the replay shows: the candidates' rounds, plus at most one pre-vote round of a node that
-    /// was not a candidate. That pre-vote round is shown only if it was refused, or if there is no other round to show.
-    /// All other rounds had no effect, and are left out.
+    /// Selects the voting rounds to show in the replay of an election. The candidates' rounds are always shown.
+    ///
+    /// Of the pre-vote rounds of nodes that never became candidates, at most one is shown: one that was refused, or any
+    /// one if there is nothing else to show. The rest had no effect.
     fn rounds_of(&self, rpcs: &[RpcExchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {

@@ -19,8 +19,8 @@ const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup
 impl Replica {
     /// Returns `Some((queue, has_news))` if the queue exists and already has the declared settings.
     ///
-    /// A queue stores two sets of values: its effective settings, and the values that the application last declared.
-    /// `has_news` is true if this declaration would change the second set.
+    /// Besides its effective settings, a queue remembers the values that the application last declared. `has_news` is
+    /// true if this declaration would change those remembered values.
     pub(crate) fn matching_declared_queue(
         &self,
         name: &str,

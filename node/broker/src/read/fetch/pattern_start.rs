@@ -71,8 +71,8 @@ impl Replica {
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // If `lamport` is older than the log's first remaining entry (the cut), search the chunks. Records from before
-        // the cut exist only there. Look up the cut only after `entry_after` has returned, because the log can be cut
+        // Records that are older than the log's first remaining entry exist only in chunk files, so search for them
+        // there. Look up the log's start only after `entry_after` has returned, because old entries can be deleted
         // during that call.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;

@@ -1,6 +1,7 @@
-//! Checks the rights for NATS subjects. Core NATS messages bypass the log, so the session's usual checks never see
-//! them. Instead, the port's router accepts only the types defined here, and only a successful rights check creates
-//! those types.
+//! Checks a user's rights for NATS subjects.
+//!
+//! Core NATS messages bypass the log, and so also the session's usual checks. The type system ensures that they are
+//! checked here: the router accepts only this module's types, and only a successful check can create them.
 
 use std::ops::Deref;
 
@@ -58,8 +59,8 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> AllowedMessage<'a> {
-    /// Returns whether the message can be passed to subscribers and streams. True if the user has the right to publish
-    /// to the message's subject. False for a request to the `JetStream` API that was accepted without that right.
+    /// Returns whether the message may be passed to subscribers and streams, which needs the user's right to publish to
+    /// its subject. A request to the `JetStream` API can be accepted without that right, and then this returns false.
     pub fn is_public(&self) -> bool {
         self.is_public
     }

@@ -57,8 +57,10 @@ impl BodyArena {
     }
 }
 
-/// Collects the records that one connection publishes to streams. If a reply needs no commit, the methods pass it at
-/// once to their callback, as `answer(reply subject, reply)`.
+/// Collects the records that one connection publishes to streams.
+///
+/// Some messages can be answered without waiting for a commit. For those, the methods call their callback at once, as
+/// `answer(reply subject, reply)`.
 pub struct Publisher {
     session: Session,
     /// Identifies the connection's open atomic batches.
@@ -268,9 +270,9 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = MessageDraft::new(message.subject, block, self.bodies.copy(body));
-        // If the message is a consumer's delivery, drop it in two cases: the target is the consumer's own stream, or
-        // the target stores the message's subject. A delivery keeps the original message's subject. So storing it there
-        // could cause a loop, or bypass the rights check for that subject.
+        // A message that a consumer delivers keeps its original subject, so storing it could cause a loop or bypass the
+        // rights check for that subject. Drop such a message if the target stream is the consumer's own, or if the
+        // target stream stores that subject.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

@@ -8,8 +8,9 @@ use wiber_state::LogUsage;
 const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const EMERGENCY_COPIES_PER_DEAD_BYTE: u64 = 100;
-/// A cleaning round covers at least `ROUND_PER_SNAPSHOT` × the snapshot's size, if that much of the log is worth
-/// cleaning. Every round ends by writing a snapshot, so smaller rounds would cost too much.
+/// The minimum amount of log that one round of cleaning covers, as a multiple of the snapshot's size. Every round ends
+/// by writing a snapshot, so smaller rounds would cost too much. A round is smaller only if less of the log is worth
+/// cleaning.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
 /// The next step of cleaning.
@@ -50,12 +51,12 @@ pub(crate) fn is_worth_emergency_cleaning(usage: LogUsage, least_bytes: u64) -> 
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / EMERGENCY_COPIES_PER_DEAD_BYTE)
 }
 
-/// Chooses what to clean on a nearly full disk. Returns the last index of the shortest prefix that `is_worth` accepts.
-/// `files` lists `(first index, size)` of each log file.
+/// Chooses what to clean on a nearly full disk: returns the last index of the shortest prefix of the log that
+/// `is_worth` accepts. `files` lists `(first index, size)` of each log file.
 ///
-/// `purged_bytes` is the space that entries from before the last cut still occupy in the first file. This space counts
-/// as freed only if the prefix ends at a file boundary or covers all segments. A cut in the middle of a file would
-/// again leave deleted entries on disk, at the start of that file.
+/// `purged_bytes` is the space that already deleted entries still occupy in the first file. It counts as a gain only if
+/// the prefix ends at a file boundary or covers all segments. A prefix that ends inside a file would waste space in the
+/// same way again.
 pub(crate) fn plan_emergency_cleaning(
     segments: &[(u64, LogUsage)],
     files: &[(u64, u64)],

@@ -23,7 +23,8 @@ pub(in crate::backup) struct FileMetadata {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NextPage {
     Token(String),
-    /// The next page begins after this key. A server that supports only version 1 sends no token.
+    /// The next page begins after this key. Used for a server that supports only version 1 of the listing request, and
+    /// so sends no continuation token.
     After(String),
 }
 

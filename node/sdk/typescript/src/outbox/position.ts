@@ -90,8 +90,8 @@ export class Position {
   }
 
   /**
-   * Creates the position's topic with settings of its own. Without settings, the cluster's retention would apply to
-   * the topic and delete the position.
+   * Creates the topic that stores the relay's position. The topic needs its own settings, or the cluster's default
+   * retention would delete the position.
    */
   async #createTopic(): Promise<void> {
     try {
@@ -105,11 +105,11 @@ export class Position {
   }
 
   /**
-   * Stores the jobs and the new position in one batch. If the cluster refuses it, the error's `index` is 0 for the
-   * position, 1 for the first row, and so on.
+   * Stores the rows' jobs and the relay's new position in one batch. If the cluster refuses the batch, the error's
+   * `index` is 0 for the position, 1 for the first row, and so on.
    *
-   * The position's message has no id, so it is not deduplicated. Resending a stored batch therefore fails with
-   * `key_mismatch`, just as if another relay had moved the position first.
+   * Sending an already stored batch again fails with `key_mismatch`, as if another relay had moved the position
+   * first. The reason is that the message with the position has no id, so it is not recognised as a duplicate.
    */
   async advance(rows: Row[]): Promise<void> {
     const [value, count] = [JSON.stringify({ rows: listed(rows) }), rows.length + 2];
@@ -133,12 +133,12 @@ export class Position {
   /** Returns whether `error` means only that the cluster has already stored this row's job. */
   async isDuplicate(row: Row, error: Refused): Promise<boolean> {
     if (error.code !== "id_conflict") return error.code === "already_stored";
-    // The id is the row's random token, so no other row has it. The conflict then means that this job was stored
-    // before, and was cancelled during its delay.
+    // The id is the row's random token, so no other row can have caused the conflict. This row's own job must have been
+    // stored earlier, and then cancelled during its delay.
     if (row.id === row.token) return true;
     if (!DELAY.test(row.options)) return false;
-    // Two rows with the same id, data and delay are sent with different `--at` dates, so the cluster reports a conflict
-    // instead of a duplicate. Fetch the existing job, and compare the data here.
+    // The conflict may really be a duplicate. Two rows with the same id, data and delay get different `--at` dates, so
+    // the cluster sees them as different. Fetch the existing job, and compare the data here.
     try {
       const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true, older: NO_OLDER_FORM });
       const text = answer.document<{ text?: string | null } | null>()?.text;

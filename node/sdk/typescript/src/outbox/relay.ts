@@ -21,7 +21,10 @@ import { firstState, WAITING } from "./table.js";
 const [MAX_ROWS, MAX_BYTES] = [MAX_BATCH - 1, 1 << 20];
 const MAX_PRUNED_ROWS = 10_000;
 const [CHECK_MS, PAUSE_MS, STOP_MS, BEHIND_MS] = [5_000, 1_000, 5_000, 30_000];
-/** The refusals that no retry can fix. After any other refusal, the relay pauses the row's queue. */
+/**
+ * Matches the error codes that no retry can fix. If a row is refused with a different code, the relay pauses that
+ * row's queue.
+ */
 const PERMANENT = /^(too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch)$/;
 
 /** The outbox belongs to one cluster, but the client is connected to another. */
@@ -230,8 +233,9 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    // Hide the limit from the query planner in a subquery, so that the planner scans the index instead of sorting. With
-    // a visible limit it would choose badly, because the table's statistics never predict a backlog.
+    // Put the limit in a subquery, so that the query planner cannot see it and uses the index. If the planner saw the
+    // limit, it would sort the rows instead. That is slow with a large backlog, which the table's statistics never
+    // predict.
     const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;

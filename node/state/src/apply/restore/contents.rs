@@ -81,9 +81,10 @@ impl State {
         Ok(())
     }
 
-    /// Skips offsets, so that the topic's next record is stored at `last + 1`. Fails with `TopicBusy` if the current
-    /// entry has already written to the topic, or if the skip is too large for the current index segment. A retry then
-    /// succeeds, because it lands in a new entry or segment.
+    /// Skips offsets, so that the topic's next record is stored at `last + 1`.
+    ///
+    /// Fails with `TopicBusy` if the current log entry has already written to the topic, or if the skip does not fit in
+    /// the current index segment. The caller can retry: the retry gets a new entry, and a new segment if needed.
     fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
         let topic = self.topics.existing(name).ok_or(INVALID_RECORD)?;
         require(
@@ -126,8 +127,8 @@ impl State {
             downtime_ms: 0,
             is_unsure: false,
             is_out_of_work: false,
-            // Setting `sweeps_key` keeps the topic from deleting the key's older records. No deletion is needed,
-            // because the backup does not contain the records that newer ones had replaced.
+            // Do not let this record delete its key's older records; setting `sweeps_key` prevents that. There is
+            // nothing to delete, because a backup does not contain replaced records.
             sweeps_key: true,
             is_light: message.is_light,
             age_ms: 0,
@@ -166,9 +167,11 @@ impl State {
         }
     }
 
-    /// Adds `children` to the restored join `id`, whose parent must be in the queue with the register `number`. A child
-    /// whose queue is not being restored is still added, but with the number `u64::MAX`, because this cluster has no
-    /// such job.
+    /// Adds `children` to the restored wait for child jobs that has the id `id`. `number` identifies the queue that the
+    /// parent job must be in.
+    ///
+    /// A child whose queue is not being restored is still added. It gets the queue number `u64::MAX`, because this
+    /// cluster has no such job.
     pub(super) fn restore_children(
         &mut self,
         token: u64,

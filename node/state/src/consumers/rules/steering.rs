@@ -50,15 +50,16 @@ impl Consumer {
         count
     }
 
-    /// Returns whether the record at `offset` is stored and still awaits its first delivery. Such a job is not pending,
-    /// so it must be cancelled in the backlog.
+    /// Returns whether the record at `offset` is stored and still awaits its first delivery. Such a job is not yet
+    /// tracked in `pending`, so a cancellation must be recorded in the backlog.
     pub(crate) fn is_in_backlog(&self, offset: u64, source: RecordSource<'_>) -> bool {
         !self.pending().contains_key(&offset)
             && source.topic.record_size(offset).is_some()
             && self.backlog.awaits_first_delivery(offset, source)
     }
 
-    /// Cancels the open jobs among `offsets`. Cancels nothing if the backlog cannot remember that many cancelled jobs.
+    /// Cancels the unfinished jobs among `offsets`. The backlog can remember only a limited number of jobs that were
+    /// cancelled before their first delivery. If this call would exceed that limit, it cancels nothing.
     pub(crate) fn cancel(&mut self, offsets: &[u64], context: &Context<'_>) -> WorkOutcome {
         let (source, offsets) = (context.source, offsets.iter().copied().collect::<BTreeSet<_>>());
         let ahead = offsets

@@ -18,17 +18,19 @@ impl Grants<'_> {
         self.advanced_to.is_some()
     }
 
-    /// Asks the leader to hold `request` until messages arrive. `added` is the number of pulls that have arrived so
-    /// far. Returns false if the leader cannot hold the request. After `true`, the caller must call [`Self::withdraw`]
-    /// within [`crate::Timings::advance_request_lifetime`], and must make no other request until then.
+    /// Asks the leader to hold `request` until messages arrive, and returns false if the leader cannot. `added` is the
+    /// number of pulls that have arrived so far.
+    ///
+    /// If this returns true, the caller must call [`Self::withdraw`] within
+    /// [`crate::Timings::advance_request_lifetime`], and must make no other request before that call.
     pub(in crate::broker) async fn request_in_advance(
         &mut self,
         request: DeliveryRequest,
         added: u64,
     ) -> bool {
         let (replica, leader) = (&self.served.replica, self.served.replica.leader());
-        // Make no advance request if the acknowledgement timeout is short. If this node were cut off from the leader, a
-        // short timeout would expire before the node could give back the granted messages.
+        // Do not ask for messages in advance if the acknowledgement timeout is short. If this node were cut off from
+        // the leader, the messages assigned to it would time out before it could give them back.
         if self.must_catch_up || self.apply_timeout() < replica.timings.read_index {
             return false;
         }
@@ -68,9 +70,11 @@ impl Grants<'_> {
         may_be_kept
     }
 
-    /// Withdraws the advance request. Returns the request's result if this node has already applied it. If the leader
-    /// could already have appended the request to the log, the request stays open, and [`Self::finish_outstanding`]
-    /// waits for its result.
+    /// Tries to withdraw the request for jobs that was sent to the leader in advance. If this node has already applied
+    /// the request, it is too late, and the result is returned.
+    ///
+    /// If the request could already be in the leader's log, it stays open. [`Self::finish_outstanding`] then waits for
+    /// its result.
     pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);
@@ -81,8 +85,8 @@ impl Grants<'_> {
             _ if self.served.replica.followed_leader() == leader => {
                 self.call_leader(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
-            // The leader has changed, so wait for the read index. If this node has not applied the request by then, the
-            // request will never be committed.
+            // The leader has changed, so catch up with the new leader's commits. If the request is not among them, it
+            // will never be committed.
             _ => self.served.replica.await_read_index().await.is_ok(),
         };
         let granted = unconstrained(self.receive()).now_or_never();

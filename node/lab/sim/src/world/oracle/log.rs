@@ -164,8 +164,11 @@ impl CommittedLog {
         self.topics.get(topic).map_or(0, |records| records.len() as u64)
     }
 
-    /// Looks up a committed entry among the entries that leaders sent. Used when the oracle could not read the entry
-    /// from a node. `term` is the term of a later committed entry, so the entry at `index` cannot have a higher term.
+    /// Finds a committed entry that the oracle could not read from any node, by searching the entries that leaders
+    /// sent.
+    ///
+    /// Several leaders may have sent an entry at `index`. Takes the one with the highest term that is at most `term`,
+    /// the term of a later committed entry.
     fn find_missed_entry(&self, index: u64, term: u64) -> Option<StoredEntry> {
         let versions = self.sent.get(&index)?.iter();
         let read = versions.filter_map(|bytes| Some((Entry::decode(bytes.clone()).ok()?.log_id.term, bytes)));
@@ -256,8 +259,8 @@ impl Oracle {
             world.count(Count::Purged);
             cursor.start = purged;
         }
-        // Skip the entries before the retention cut. After a node installs a snapshot, that part of its log can still
-        // contain old entries that were never committed.
+        // Skip the entries that retention has deleted. After installing a snapshot, a node can still have stale entries
+        // at those indexes, which were never committed.
         let cut = replica.state().upkeep.cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
@@ -286,9 +289,8 @@ impl Oracle {
             if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
-            // Compare topics only in log format 2 or later. In format 1, a snapshot already omits records whose
-            // deletion comes in a later retention entry. A node that starts from that snapshot would differ from the
-            // model.
+            // Compare topics only in log format 2 or later. In format 1, a snapshot can omit records before the log
+            // entry that deletes them is applied. So a node that started from a snapshot would differ from the model.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)

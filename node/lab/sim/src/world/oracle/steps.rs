@@ -1,4 +1,5 @@
-//! Keeps an independent model (the *account*) of jobs with steps, signals and children.
+//! Keeps an independent model of jobs with steps, signals and children. The model is called the *account*. A *join* is
+//! a parent job's wait for its child jobs.
 //!
 //! | file | what it checks |
 //! |---|---|
@@ -9,8 +10,8 @@
 //! | `steps/retries.rs` | what the retry of a parent does to its joins and children |
 //! | `steps/rivals.rs` | with `--pairs`: unique names, keys, priorities and limits |
 //!
-//! The account is computed from the requests in the log, and from the jobs in the groups of the reference state. It
-//! never reads a step or a child's end from the state's job cards and joins, because those are what it checks.
+//! The model has two sources: the requests in the log, and the reference state's lists of queued jobs. It never reads
+//! the cluster's stored steps or children's outcomes, because those are what it checks.
 
 mod audit;
 mod children;
@@ -51,15 +52,15 @@ pub(super) struct StepOracle {
     /// In the order of the log, so a parent comes before its children.
     jobs: Vec<Job>,
     joins: Vec<Join>,
-    /// Maps a queue and a serial to the job's position in `jobs`. A delayed job is listed twice: under its own serial,
-    /// and under the serial of the offset that it got later.
+    /// Maps `(queue, job's serial number)` to the job's position in `jobs`. A delayed job is listed under two numbers:
+    /// its original one, and the one derived from the offset that it got when it became due.
     places: BTreeMap<(&'static str, u64), usize>,
     /// The record ids of the purges and deletions applied so far, so that a repeated request is applied only once.
     changes: BTreeSet<String>,
-    /// The tokens of the current entry's pulls.
+    /// The tokens that identify the pull operations in the log entry that is being applied.
     pulls: Vec<u64>,
-    /// The number of log entries so far that contained records. Delays are measured in these batches, because an entry
-    /// without records does not continue the unfinished work of earlier entries.
+    /// The number of batches so far, where a batch is a log entry with records. The oracle measures delays in batches,
+    /// because the cluster continues unfinished work only when it applies a batch.
     batches: u64,
     clock_ms: u64,
     format: u32,
@@ -83,11 +84,11 @@ struct Job {
     priority: i8,
     offset: Option<u64>,
     life: JobLifecycle,
-    /// `changed_at` is the batch that last changed `life`. `retried_at` is the batch that last retried the job while it
-    /// was dead.
+    /// `changed_at` is the number of the batch (log entry with records) that last changed `life`. `retried_at` is the
+    /// number of the batch that last retried the job while it was dead.
     changed_at: u64,
     retried_at: u64,
-    /// Whether a purge or the deletion of the queue has selected the job.
+    /// Whether the job is affected by a purge, or by the deletion of its queue.
     is_purged: bool,
     has_ttl: bool,
     may_be_replaced: bool,
@@ -95,10 +96,10 @@ struct Job {
     lacks_result: bool,
     /// Set if the current entry has retried the job.
     retry: Option<Retry>,
-    /// The join that the error of the job's last attempt names as the cause.
+    /// If the job's last attempt failed because of a wait for child jobs, the index of that wait.
     blamed: Option<usize>,
-    /// With `--pairs`: `has_started` is set once the job was delivered, and `has_run` once a worker has extended its
-    /// lease.
+    /// `has_started` is set once the job was delivered. `has_run` is set once a worker has extended the job's lease.
+    /// Both matter only in simulations with `--pairs`.
     has_started: bool,
     has_run: bool,
     lease: Option<Lease>,
@@ -111,19 +112,22 @@ struct Job {
     values: BTreeMap<String, (String, u64)>,
     waits: BTreeMap<String, Wait>,
     signals: BTreeMap<String, String>,
-    /// Positions in [`StepOracle::joins`]. `joins` lists the joins that this job started as a parent, by name.
-    /// `child_of` is the join that lists this job as a child.
+    /// Both fields hold indexes into [`StepOracle::joins`], the list of all waits for child jobs. `joins` has this
+    /// job's own waits, by name. `child_of` is the wait in which this job is a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
-    /// The job's last join, unless the job has stored a step's value since.
+    /// The job's most recent wait for child jobs. `None` if the job has stored a step's value since then.
     last_join: Option<usize>,
-    /// The name of the wait or join that the job is sleeping in, if any.
+    /// If the job is sleeping, the name of its wait, which can be a plain wait or a wait for child jobs.
     sleeps_in: Option<String>,
-    /// The offsets of its values and signals in the hidden topic.
+    /// The offsets at which the job's step values and signals are stored in the cluster's internal topic.
     notes: Vec<u64>,
-    /// These three fields record the batch when a change became due, so that the audit can detect a late change.
-    /// `wakes_since`: the job should wake. `orphan_since`: the job should be cancelled, because an ancestor has ended.
-    /// `removed_since`: the job's details are gone, so its step values and signals should be deleted.
+    /// Each of these three fields holds the batch in which a change became due, so that the audit can detect a late
+    /// change.
+    ///
+    /// - `wakes_since`: the job should wake.
+    /// - `orphan_since`: the job should be cancelled, because an ancestor has ended.
+    /// - `removed_since`: the job's step values and signals should be deleted, because its details are gone.
     wakes_since: Option<u64>,
     orphan_since: Option<u64>,
     removed_since: Option<u64>,
@@ -156,21 +160,21 @@ struct Join {
     children: Vec<usize>,
     is_detached: bool,
     is_listed: bool,
-    /// The state of each child at the time when the parent's handler continued past the join.
+    /// The state of each child job at the moment when the parent stopped waiting for them and continued.
     ends: Option<Vec<JobLifecycle>>,
-    /// The earlier `ends` and `children` of this join, saved each time a retry of the parent reopened it. The key is
-    /// the parent's last delivery before that retry.
+    /// Earlier values of `ends` and `children`. They are saved whenever the parent job is retried and waits for its
+    /// children again. The key is the number of the parent's last delivery before that retry.
     former: BTreeMap<u64, (Vec<JobLifecycle>, Vec<usize>)>,
-    /// The batch that last reopened the join.
+    /// The batch that last reopened this wait for child jobs.
     reopened_at: u64,
-    /// Whether the children without results must be stored again when the parent next lists them.
+    /// Whether the child jobs that have no result must be enqueued anew the next time the parent waits for them.
     renews: bool,
-    /// Whether the join was inherited: its parent had ended, and was then stored again as a new job. Results may have
-    /// been deleted in between.
+    /// Whether a new job has inherited this wait for child jobs: the original parent ended, and was then enqueued
+    /// again. The children's results might have been deleted in between.
     is_inherited: bool,
-    /// A retry of the parent that has not renewed the join's children yet.
+    /// Set when the parent job is retried, until its child jobs have been renewed for that retry.
     due_retry: Option<Retry>,
-    /// The log format in which the join began.
+    /// The log format in which this wait for child jobs began.
     format: u32,
 }
 
@@ -193,8 +197,8 @@ impl Job {
         }
     }
 
-    /// Returns whether `status` is a valid status for this job in a join's list of children, given that the job ended
-    /// as `life`.
+    /// This job is a child job that ended as `life`. Returns whether its parent's list of children may show it with
+    /// `status`.
     fn may_show(&self, life: JobLifecycle, status: JobStatus) -> bool {
         match (life, status) {
             (JobLifecycle::Done, JobStatus::Done)
@@ -202,8 +206,8 @@ impl Job {
             | (JobLifecycle::Cancelled | JobLifecycle::Gone, JobStatus::Cancelled) => true,
             (JobLifecycle::Dead, JobStatus::Cancelled) => self.is_purged,
             (JobLifecycle::Gone, JobStatus::Lost) => self.has_ttl,
-            // A purge does not change the status that the join has already recorded for a child. So a purged child that
-            // died earlier can still be listed as `Dead`.
+            // A child job that died and was purged later can still be listed as `Dead`, because a purge does not change
+            // the status that was already recorded for its parent.
             (_, JobStatus::Dead) => self.is_purged && self.deaths > 0,
             _ => false,
         }
@@ -358,8 +362,8 @@ impl StepOracle {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
-                    // With usual sweeps, the results of done jobs are deleted in this entry. With tiny sweeps, they are
-                    // deleted in some later entry, so do not mark them as deleted.
+                    // With `Sweeps::Usual`, this same log entry deletes the results of done jobs. When deletion runs in
+                    // tiny steps, a later entry deletes them, so do not mark them as deleted yet.
                     job.lacks_result |=
                         job.life == JobLifecycle::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
@@ -397,7 +401,7 @@ impl StepOracle {
         self.jobs.push(job);
     }
 
-    /// Returns the parent whose end would cancel this job.
+    /// Returns this job's parent, but only if the parent's end would cancel this job.
     fn parent_of(&self, job: &Job) -> Option<&Job> {
         let join = &self.joins[job.child_of?];
         (!join.is_detached && join.ends.is_none()).then(|| &self.jobs[join.parent])
@@ -410,13 +414,14 @@ impl StepOracle {
         job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
-    /// Like [`Self::may_leave_group`], but for use in the middle of an entry. Also returns true if an ancestor is
-    /// allowed to leave its group, because the model learns of that only at the next audit.
+    /// Like [`Self::may_leave_group`], but also true if an ancestor of the job may leave its group. Use it in the
+    /// middle of a log entry, because the model learns that an ancestor has left only at the next audit.
     fn may_have_left_group(&self, job: &Job) -> bool {
         std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_leave_group(job))
     }
 
-    /// Compares the steps of a node that has applied the same entries as the reference.
+    /// Checks that a node stores the same job steps as the reference state. Both must have applied the same log
+    /// entries.
     pub(super) fn compare(&self, world: &World, who: &str, state: &State, reference: &State) {
         let [found, expected] = [state, reference].map(|state| {
             let jobs = self.places.iter().filter(|(_, at)| !self.jobs[**at].is_over());

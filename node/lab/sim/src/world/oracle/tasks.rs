@@ -1,9 +1,9 @@
-//! Keeps an independent model (the *account*) of the *tasks*: jobs that clients name by their ids. This file checks
-//! their unique names, and [`answers`] checks what clients are told about them.
+//! Keeps an independent model of the *tasks*, which are jobs that clients refer to by id. The model is called the
+//! *account*. This file checks the tasks' unique names, and [`answers`] checks what clients are told about them.
 //!
-//! The account is computed from the requests in the log, and from the jobs that are delayed or in the group in the
-//! reference state. It never reads a job's state from the state's job cards, because those are what it checks. A job
-//! may leave the queue only for a cause in the log.
+//! The model has two sources: the requests in the log, and the reference state's lists of delayed and queued jobs. It
+//! never takes a job's status from the job's stored details, because those are what it checks. A job may leave the
+//! queue only for a reason that the log shows.
 
 mod answers;
 mod figures;
@@ -57,7 +57,7 @@ struct Job {
     answers: BTreeMap<u64, u64>,
     successor: Option<String>,
     has_started: bool,
-    /// Whether a purge has selected the job while it was open.
+    /// Whether a purge has affected the job before it ended.
     is_purged: bool,
     /// Whether the job was stored before log format 5, so that its details may be incomplete.
     is_older: bool,
@@ -81,8 +81,8 @@ impl Job {
     }
 }
 
-/// Returns whether a record belongs to the tasks' queue, to its dead letters, or to its results topic, which released
-/// clients read.
+/// Returns whether a record belongs to the tasks' queue, its dead-letter topic or its results topic. Older clients read
+/// the results topic.
 pub(super) fn is_task_record(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
@@ -141,8 +141,8 @@ impl Tasks {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
-        // Double the count, because a job can count twice towards `max_ended_jobs`: once itself, and once for its
-        // result in the results topic that released clients read.
+        // Double the count, because a job can count twice towards `max_ended_jobs`. The job counts once, and so does
+        // the copy of its result in the results topic, which older clients read.
         let is_crowded = 2 * ended > world.settings().max_ended_jobs;
         for job in &mut self.jobs {
             let may_go = match change {
@@ -246,7 +246,8 @@ impl Tasks {
         })
     }
 
-    /// Checks a duplicate. If the same duplicate is sent again, it must get the same answer as the first time.
+    /// Checks a job that the cluster has reported as a duplicate. If the job is sent again, the cluster must name the
+    /// same original as the first time.
     fn check_duplicate(&mut self, world: &World, record: &Record, serial: u64) {
         let unique = record.extras().terms().and_then(|terms| terms.unique.as_ref());
         let is_rival = |job: &Job| {
@@ -276,8 +277,8 @@ impl Tasks {
             job.is_purged |= job.end().is_none();
             if deletes && job.deleted_at.is_none() {
                 job.deleted_at = Some(self.index);
-                // If the job has ended in this same entry, keep that end, and record the cancellation at the next
-                // index.
+                // `ends` holds one status per log index. If this same entry has already ended the job, record the
+                // cancellation under the next index, so that it does not overwrite that status.
                 let is_new_end = job.end().is_some() && job.ends.contains_key(&self.index);
                 job.ends
                     .insert(self.index + u64::from(is_new_end), Some(JobStatus::Cancelled));
@@ -288,7 +289,7 @@ impl Tasks {
         }
     }
 
-    /// Compares the account with the jobs that are delayed or in the group.
+    /// Compares the jobs that this oracle tracks with the cluster's state: its delayed jobs and the jobs in the queue.
     fn audit(&mut self, world: &World, state: &State) -> Result<(), String> {
         let (key, mut listed, mut pending) = (Key::group(TASKS, QUEUE_GROUP), Vec::new(), BTreeMap::new());
         if let Some(group) = state.consumers.get(&key) {
@@ -306,8 +307,8 @@ impl Tasks {
             };
             job.has_started |= is_pending;
             if job.serial.is_none() {
-                // Read the serial from the reference state. For a delayed job that was sent with `PUBLISH`, the oracle
-                // has no other source for it.
+                // Take the job's serial number from the reference state. The oracle cannot learn it anywhere else if
+                // the job is delayed and was sent with `PUBLISH`.
                 let named = JobRef {
                     id: job.id.clone(),
                     serial: None,

@@ -49,8 +49,8 @@ impl RecentAnswers {
         }
     }
 
-    /// Records the accepted answer to `delivery`. `pending` is the group's number of pending jobs, and `consumers` the
-    /// number of consumers in the cluster. These two counts decide how many ranges are kept.
+    /// Records a worker's accepted answer to `delivery`. The group's number of `pending` jobs and the cluster's number
+    /// of `consumers` decide how much of the history of answers is kept.
     pub(crate) fn record_verdict(
         &mut self,
         delivery: u64,

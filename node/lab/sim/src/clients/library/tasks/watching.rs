@@ -1,5 +1,5 @@
-//! The clients that read the details of jobs and wait for jobs to end. They also check that the jobs' hidden records
-//! (notes) never reach a subscription.
+//! The clients that read the details of jobs and wait for jobs to end. They also check that no subscription ever
+//! receives the internal records that the cluster stores about jobs.
 
 use std::{sync::Arc, time::Duration};
 

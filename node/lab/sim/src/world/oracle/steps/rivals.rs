@@ -1,7 +1,8 @@
 //! Checks the guarantees that concern two jobs of one queue: unique names, replacements, keys, priorities and limits.
 //!
-//! These guarantees are about running handlers, so the oracle tracks a [`Lease`] for each handler. The workers of
-//! `--pairs` only pull, so each start of a job has a position in the log, at which it is checked.
+//! These guarantees are about running handlers, so the oracle tracks a [`Lease`] for each handler. In simulations with
+//! `--pairs`, workers get jobs only by pulling them. So every start of a job appears in the log, and the oracle checks
+//! it there.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, Stepped},
@@ -21,10 +22,10 @@ use crate::{count::Count, world::World};
 #[derive(Default)]
 pub(super) struct QueueRules {
     settings: GroupPolicy,
-    /// Whether the queue has ever had order by key. It matters because keys stay locked for a while after the order is
-    /// turned off.
+    /// Whether the queue has ever delivered jobs in order by key. Keys stay locked for a while even after that setting
+    /// is turned off.
     pub has_had_order: bool,
-    /// The times of the starts since the rate was set.
+    /// The start times of the queue's jobs since its rate limit was set.
     starts_ms: Vec<u64>,
 }
 
@@ -57,7 +58,8 @@ impl Job {
 }
 
 impl StepOracle {
-    /// Follows and checks the first record of a request. `state` is the reference after the whole entry.
+    /// Updates the model with the first record of a request, and checks the record's outcome. `state` is the reference
+    /// state after the whole log entry was applied.
     pub(super) fn check_competing_jobs(
         &mut self,
         world: &World,
@@ -163,8 +165,8 @@ impl StepOracle {
                 return require(!is_valid, "the receipt of a running job is refused", job);
             }
             _ if is_running => (true, None),
-            // A late extension need not succeed if the queue has had order by key, because an older job may have taken
-            // the key.
+            // The lease has already expired. If the queue has ever been ordered by key, extending it is allowed to
+            // fail, because an older job might have locked the key meanwhile.
             _ => (is_newer && !rules.has_had_order, Some(Count::LateExtension)),
         };
         if extends && is_renewed {
@@ -181,8 +183,8 @@ impl StepOracle {
         job.life == JobLifecycle::Open && !self.may_have_left_group(job)
     }
 
-    /// Returns whether a job is dead and blocks its key. Checking the current `on_exhausted` is enough, because no
-    /// simulated job is already dead when its queue gets `on_exhausted: hold`.
+    /// Returns whether a job is dead and blocks its key. It is safe to use the queue's current `on_exhausted`, rather
+    /// than the value when the job died: the simulation sets `hold` only before any job of the queue has died.
     fn is_parking_key(&self, job: &Job) -> bool {
         job.life == JobLifecycle::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
     }
@@ -204,8 +206,8 @@ impl StepOracle {
                 self.is_surely_open(other) && other.offset.is_some(),
             );
             let in_order = settings.order == Order::Key && job.shares_key(other);
-            // A job that was stored in this entry is not ready yet, because the queue places new jobs only at the end
-            // of the entry.
+            // A job that this same log entry has stored is not ready yet, because the queue lines up new jobs only at
+            // the end of the entry.
             let is_ready = is_open && !other.has_started && other.changed_at < self.batches && !has_had_order;
             let faults = [
                 (
@@ -264,8 +266,8 @@ impl StepOracle {
         Ok(stays)
     }
 
-    /// Checks a dead job whose retry was skipped because of its unique name. Fails on a deadlock: the dead job blocks
-    /// its key, while an open job with the same unique name waits for that key.
+    /// Checks a dead job that was not retried because another job has its unique name. Fails if the two are deadlocked:
+    /// the dead job blocks its key, and the other job waits for that key.
     fn check_skipped(&self, job: &Job) -> Result<(), String> {
         let waits =
             |other: &Job| self.is_surely_open(other) && job.shares_name(other) && job.shares_key(other);
@@ -278,8 +280,8 @@ impl StepOracle {
         )
     }
 
-    /// Marks the open jobs that share the unique name of `new` and have not started as replaced. If a job was delivered
-    /// but reached no worker, the oracle accepts both outcomes: replaced or not.
+    /// Replaces older jobs with `new`: cancels each unfinished job that has the same unique name and has not started.
+    /// If a job was delivered but reached no worker, the oracle accepts both outcomes: replaced or not.
     pub(super) fn replace(&mut self, world: &World, new: &Job) {
         for old in (self.jobs.iter_mut()).filter(|old| old.life == JobLifecycle::Open && old.shares_name(new))
         {

@@ -31,8 +31,8 @@ pub(super) struct Jobs {
     /// The offset and the attempt number of each delivery in the current entry.
     pub deliveries: Vec<(u64, u32)>,
     settings: GroupPolicy,
-    /// Whether the group has ever had order by key. It matters because keys stay locked for a while after the order is
-    /// turned off.
+    /// Whether the group has ever delivered jobs in order by key. Keys stay locked for a while even after that setting
+    /// is turned off.
     has_had_order: bool,
     all: BTreeMap<u64, Job>,
     /// The number of records that were deleted by the same entry that created the group. The oracle cannot tell whether
@@ -53,7 +53,8 @@ struct Job {
     key: Option<String>,
     priority: i8,
     max_deliveries: Option<u64>,
-    /// Whether the current entry has stored the job. A group assigns the job to its lane at the end of that entry.
+    /// Whether the job was stored by the log entry that is being applied. If so, it gets its lane only at the end of
+    /// that entry.
     is_new: bool,
     has_started: bool,
     attempts: u64,
@@ -65,10 +66,11 @@ struct Job {
     /// When the job was acknowledged. Set only for the job of a queue in log format 5 or later.
     done_ms: Option<u64>,
     hold: Option<UnansweredDelivery>,
-    /// The offset of the job's latest dead letter. After a redrive, the dead letter replaces the job's original record.
+    /// The offset of the job's latest dead letter. If the dead job is run again, the dead letter takes the place of its
+    /// original record.
     letter: Option<u64>,
-    /// Set once the job's stored message is deleted. Contains the end states that the job can then reach without an
-    /// acknowledgement, and whether the group is allowed to notice the deletion late.
+    /// Set once the job's stored message is deleted. The first item lists the states in which the job can then end
+    /// without being acknowledged. The second is true if the group is allowed to notice the deletion late.
     fate: Option<(States, bool)>,
 }
 
@@ -196,9 +198,10 @@ impl Jobs {
         self.all.get(&offset).map(|job| !job.is_open())
     }
 
-    /// Returns when the job was acknowledged. The `keep_done` period starts at that time. Returns `None` if the period
-    /// starts at the record's arrival instead. That is also the case for a job with a dead letter, because that job had
-    /// already ended once.
+    /// Returns when the job was acknowledged, which is when its `keep_done` period starts.
+    ///
+    /// Returns `None` if the period starts when the record arrived instead. For example, that applies to a job with a
+    /// dead letter, because it has already ended once.
     pub(super) fn done_ms(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }

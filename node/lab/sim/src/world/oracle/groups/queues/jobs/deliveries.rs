@@ -57,9 +57,10 @@ impl Jobs {
                 is_overdue: false,
                 is_in_order: self.settings.order == Order::Key,
             });
-            // Skip the check of the lanes' round robin in two cases. First, from the third attempt on, the job might
-            // have crashed two workers, and the group then delivers it out of turn. Second, an unresponsive member gets
-            // no redeliveries, so the jobs that it does get can be out of turn.
+            // Check that the lanes take turns, except in two cases where the group may deliver out of turn:
+            //
+            // - From the third attempt on, because the job might have crashed two workers.
+            // - To an unresponsive member, because the group skips redeliveries for that member.
             let in_turn = attempt < 3 && !holder.is_silent();
             if let Some(other) = self
                 .lanes
@@ -120,8 +121,8 @@ impl Jobs {
             return Some("it has ended");
         };
         let is_overtaken = |(earlier, other): (&u64, &Job)| {
-            // A job with a higher priority is allowed to stay ahead of an older job, if it started before order by key
-            // was turned on.
+            // A newer job with a higher priority may have started before ordering by key was turned on. It is then
+            // allowed to stay ahead of the older job.
             let keeps_lead = job.has_started && !other.has_started && job.priority > other.priority;
             other.key == job.key
                 && other.is_open()
@@ -199,8 +200,8 @@ impl Jobs {
             .consumers
             .next_wake_ms()
             .is_none_or(|wake_ms| wake_ms > now_ms);
-        // Tolerate a bug of a released version, which log format 4 must reproduce: in a group with a limit but no
-        // lanes, a deleted job can hold up the jobs after it.
+        // Tolerate a known bug: in a group with a limit but no lanes, a deleted job can hold up the jobs after it. A
+        // released version has this bug, so log format 4 must keep it.
         let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_be_deleted(first - 1);
         let is_stuck_as_released = state.log_format() == 4
             && settings.lanes == 0
