@@ -1,7 +1,9 @@
 //! The page of one job: `/queues/:queue/job?id=&serial=`.
 //!
-//! The page requests the job's outline every second, and its texts only after the job fails or ends. Each part of the page
-//! is a memo, so an update replaces only what has changed. Once the page has found a job, it tracks that job by its serial.
+//! The page requests a summary of the job every second. It requests the job's texts only after the job fails or ends.
+//! Each part of the page is a memo, so an update replaces only what has changed.
+//!
+//! Once the page has found the job, it follows the job's serial number, because an id can be reused.
 
 mod actions;
 mod attempts;

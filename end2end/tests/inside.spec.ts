@@ -1,4 +1,4 @@
-// Tests the page of one node, the invariant lights, and the features of a terminal.
+// Tests a node's page, the indicators for Raft's invariants, and the dashboard's terminal.
 import { appendFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { leaderOf } from '../fixtures/admin.ts';

@@ -1,8 +1,8 @@
 //! Divides the gateway's file descriptors between its clients and its own work. Its own work is connecting to the
 //! nodes, and starting and watching their processes.
 
-/// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for refusals, and 20
-/// others.
+/// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for telling
+/// clients that they are refused, and 20 for everything else.
 const RESERVED_DESCRIPTORS: usize = 128;
 const MAX_WAITING: usize = 100_000;
 /// The gateway logs a warning if it has room for fewer waiting clients than this.

@@ -88,9 +88,10 @@ pub(crate) struct People {
 
 struct Shared {
     client: Client,
-    /// The times of the removals since this gateway started. The cluster limits the number of removed users.
+    /// When each user was removed, for the removals since this gateway started. The map stays bounded, because the
+    /// cluster limits the number of removed users.
     removals: Mutex<HashMap<[u8; 16], i64>>,
-    /// Whether the news feed has its start position. `admit` waits until this is true.
+    /// Whether the gateway has begun to follow changes to conversations. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
     presence: Mutex<Presence>,
     presence_changed: Notify,
@@ -130,8 +131,8 @@ impl People {
         }
     }
 
-    /// Admits the user if the token was issued (`iat_s`) after the user's last removal, or if the user was never
-    /// removed. All news and removals after this call are passed to the sink.
+    /// Admits the user unless the token predates the user's last removal. `iat_s` is when the token was issued. From
+    /// this call on, the gateway is told of every conversation change and removal.
     pub(crate) async fn admit(&self, user: &str, iat_s: Option<i64>) -> Result<Admission, NotAdmitted> {
         let mut follows = self.shared.follows_news.subscribe();
         if timeout(START_TIMEOUT, follows.wait_for(|follows| *follows))
@@ -153,7 +154,7 @@ impl People {
         is_valid.then_some(admission).ok_or(NotAdmitted::Removed)
     }
 
-    /// Returns whether the user was removed after the admission.
+    /// Returns whether the user has been removed since `admission` was granted.
     pub(crate) fn is_removed(&self, admission: &Admission) -> bool {
         self.removed_ms(admission) > admission.removed_ms
     }
@@ -176,7 +177,7 @@ impl People {
         }
     }
 
-    /// Returns the sockets of all gateways that are in a channel.
+    /// Returns the sockets that are in `channel`, across all gateways.
     pub(crate) fn presence(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
         self.shared.presence.lock().present_in(channel)
     }
@@ -227,8 +228,8 @@ impl Shared {
             sink(Event::NewsLost);
         }
         for news in &page.news {
-            // Skip a topic whose two names are not in sorted order. It is not a valid conversation: the two people have
-            // no rights in it, so they must not be notified.
+            // A conversation's topic names its two users in sorted order. Skip a topic with the names reversed: the
+            // users have no right to read it, so they must not be notified.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
                     sink(Event::News { user, news });

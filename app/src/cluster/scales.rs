@@ -189,8 +189,8 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
     let ms = |us: Option<u64>| us.map(|us| f64::from(u32::try_from(us).unwrap_or(u32::MAX)) / 1_000.0);
     let fsync = Latency {
         name: "fsync".into(),
-        // For a slow disk, show the slow flush latency instead of the percentiles. The percentiles cover 1,024 flushes,
-        // so they keep looking healthy long after the page has begun to say "slow disk".
+        // For a slow disk, show the flush latency that was found to be slow, instead of the percentiles. The
+        // percentiles cover 1,024 flushes, so they would still look healthy while the page says "slow disk".
         from_ms: ms(node.slow_flush_us.map(u64::from).or(status.storage.fsync_p50_us)),
         to_ms: ms(status.storage.fsync_p99_us).filter(|_| node.slow_flush_us.is_none()),
         instead: "none yet",

@@ -83,8 +83,8 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
     }
 }
 
-/// Returns the verb and the label of each button for the jobs in `state`. One row can show buttons for two states, so
-/// the cancel button for dead jobs is labelled "cancel dead" to tell the two apart.
+/// Returns the verb and the label of each button for the jobs in `state`. The button that cancels dead jobs is labelled
+/// "cancel dead", because the same row can have a "cancel" button for another state.
 fn button_actions(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
     action_verbs(state, group.is_queue())
         .iter()

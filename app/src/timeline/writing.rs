@@ -1,4 +1,5 @@
-//! Places the texts in the diagram: labels on the arrows, notes beside the lanes, and numbers below the axis. Pure.
+//! Computes where the diagram's texts go: labels on the arrows, notes beside each node's line, and numbers below the
+//! axis. Has no side effects.
 
 use wiber_api::{
     sort::sort_by_key,
@@ -118,8 +119,8 @@ pub fn arrow_labels(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: 
         .collect()
 }
 
-/// Places a label for each base, the value that is subtracted from the shown Lamport times. Each label is at the height
-/// `top`, near the first event that uses its base.
+/// Places the labels that say "t counts from …". The diagram shows Lamport times relative to a base value, and each
+/// base gets a label at the height `top`, near the first event that uses it.
 pub fn base_labels(
     layout: &mut LabelLayout,
     spots: &[EventPosition],
@@ -155,7 +156,7 @@ pub fn base_labels(
         .collect()
 }
 
-/// Places notes beside the lanes: for faults, role changes and votes, and for the `routine` events.
+/// Places short texts beside each node's line: for faults, role changes, votes and the events in `routine`.
 pub fn notes(
     layout: &mut LabelLayout,
     spots: &[EventPosition],
@@ -193,8 +194,8 @@ pub fn notes(
                 near.into_iter().chain(far).chain(higher).collect()
             };
             let (x, y, wording) = place_label(layout, &wordings, places).or_else(|| {
-                // No free position was found. Try again, and let the note cover arrows if it reports a fault or a new
-                // leader, because these notes matter more.
+                // No free position was found. A fault or a new leader is important, so try again and let its label
+                // cover arrows.
                 layout.covers_lines = event.kind == EventKind::Fault
                     || (event.kind == EventKind::Role && role_in(&wordings[1].0) == Some(Role::Leader));
                 let found = place_label(layout, &wordings, places);

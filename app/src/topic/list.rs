@@ -223,7 +223,8 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
     .into_any()
 }
 
-/// The link to the page before or after the window. With wasm, it adds that page to the list.
+/// The link that loads older or newer messages than those shown. If the page's wasm code is running, they are added to
+/// the current list.
 fn load_more_link(feed: Feed, request: Request) -> AnyView {
     let is_older = request == Request::Older;
     let label = text(move || {

@@ -168,7 +168,8 @@ impl Inner {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends a running discovery. Returns the epoch for a new one.
+    /// Stops the current search for the cluster's nodes by incrementing its generation number, the epoch. Returns the
+    /// epoch for the next search.
     pub(crate) fn end_discovery(&self) -> u64 {
         let mut epoch = self.discovery_epoch();
         *epoch += 1;

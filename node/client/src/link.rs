@@ -194,10 +194,11 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection. The client needs this name to revoke the connection.
+    /// Returns the name of the open connection, which the client needs to revoke it: to stop its commands from taking
+    /// effect later.
     ///
-    /// A caller that stops waiting for a command needs to revoke only this name. The command was either sent on this
-    /// connection, or sent on a connection that is already recorded as lost, or it will never be sent.
+    /// A caller that gives up on a command needs to revoke only this connection. If the command was not sent on it, it
+    /// was either sent on a connection that is already recorded as lost, or will never be sent.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -317,8 +318,8 @@ struct UnansweredCommand {
     /// Returns the answer to the caller.
     answer: oneshot::Sender<Result<Answer, Failure>>,
     is_batch: bool,
-    /// Whether the command is a `REVOKE`. An unanswered `REVOKE` does not mark the connection as lost, because a late
-    /// copy does no harm.
+    /// Whether the command is a `REVOKE`. If a `REVOKE` gets no answer, its connection need not be revoked in turn,
+    /// because it does no harm if the command arrives late.
     is_revocation: bool,
 }
 
@@ -334,8 +335,7 @@ struct Connection {
     waiting: VecDeque<UnansweredCommand>,
     batches: BatchSupport,
     format: KnownFormat,
-    /// The request that waits for the node's answer to `FORMAT`. While it is set, `FORMAT` is the last command sent,
-    /// and no other command can be sent.
+    /// A request that is held back until the node has answered `FORMAT`. No other command is sent in the meantime.
     held: Option<Request>,
     /// While the answer to a batch arrives, the number of its messages that are still unanswered.
     missing_parts: u64,

@@ -39,9 +39,9 @@ pub struct Message {
 }
 
 impl Message {
-    /// Encodes the message. A message without headers is sent with `PUB`, because the old `HISTORY` format would show a
-    /// text from `PUBLISH` with escapes. But `PUB` trims the text, so `PUBLISH` is used if the text has white space at
-    /// either end that must be kept.
+    /// Encodes the message as a `PUB` command if possible, because the old `HISTORY` format shows a text from `PUBLISH`
+    /// with escapes. `PUBLISH` is needed for headers, and to keep white space at the ends of the text, which `PUB`
+    /// trims.
     fn encode(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
         if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
@@ -263,9 +263,9 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // An earlier attempt got no definite answer, so report these errors as unknown. That attempt
-                        // might have stored the message before the id expired or the user lost a right. It could also
-                        // arrive late, and succeed because the topic has reached the expected offset by then.
+                        // Report the outcome as unknown, despite these errors, because an earlier attempt got no
+                        // answer. That attempt may have stored the message before the id expired or the user lost a
+                        // right. Or it may still arrive, and succeed once the topic has reached the expected offset.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

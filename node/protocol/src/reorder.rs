@@ -52,7 +52,8 @@ pub struct Reorder<T> {
     bytes: usize,
     arrived: u64,
     newest_us: i64,
-    /// The origin of the last item that was released in order. Items with an earlier origin are late.
+    /// The `Origin` (publish time and place) of the last item that was released in order. Items that sort before it are
+    /// late.
     released: Option<Origin>,
     /// All held items up to this position are due.
     due: Option<Position>,

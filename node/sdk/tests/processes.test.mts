@@ -1,4 +1,4 @@
-/** Workers in processes of their own: signals, crashes, test runners, and copies of the library. */
+/** Tests workers that run as separate processes: signals, crashes, test runners, and copies of the library. */
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";

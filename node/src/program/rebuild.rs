@@ -156,7 +156,7 @@ mod tests {
         // A rebuild is also allowed if n1 was removed from the cluster, or if no node of its cluster runs.
         assert_eq!(rebuild(&[2, 3], &[2]), Ok(()));
         assert_eq!(rebuild(&[1, 2, 3], &[]), Ok(()));
-        // n3 runs with new data and has no vote yet.
+        // n3 runs with a new data folder (Raft id 9), so it is not a voter yet.
         let refused = rebuild(&[1, 2, 3], &[2, 9]).unwrap_err();
         assert!(
             refused.contains("1 of 3 members run") && refused.contains("Start n3 first"),

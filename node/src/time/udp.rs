@@ -67,8 +67,9 @@ impl UdpProbes {
         })
     }
 
-    /// Returns the sockets to receive on. At most once per `ADDRESS_CHECK_INTERVAL`, first opens sockets for any new
-    /// addresses of the host. `receive` is called again for each round of probes, so it picks up the new sockets.
+    /// Returns the sockets to receive on, after opening one for each new address of the host. The addresses are checked
+    /// at most once per `ADDRESS_CHECK_INTERVAL`. New sockets are used from the next round of probes on, when `receive`
+    /// is called again.
     fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
         let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
         if followed.is_none_or(|at| at.elapsed() >= ADDRESS_CHECK_INTERVAL) {
@@ -224,8 +225,8 @@ mod arrival {
             if !is_plausible {
                 return 0;
             }
-            // Subtract all possible clock errors, because the age must never be too large. The 1 % is for injected
-            // drift.
+            // Subtract all possible clock errors, because the age must never be too large. Subtracting 1 % allows for a
+            // clock drift that was injected as a fault.
             (age_ns - age_ns / 100 - moved_ns - now.reading_ns).max(0)
         }
     }

@@ -129,8 +129,8 @@ impl State {
                 let outcome = match &decided {
                     Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
-                    // A finish is an acknowledgement followed by messages. Apply its first record, the acknowledgement,
-                    // as if it had been sent alone.
+                    // A `finish` is an atomic batch that acknowledges a job and then publishes messages. Apply its
+                    // first record, the acknowledgement, as if it had been sent alone.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
@@ -162,9 +162,9 @@ impl State {
         }
     }
 
-    /// Returns whether the record's sender is revoked. `last` caches the previous record's sender and result. A
-    /// revocation within the batch cannot leave the cache stale: the revocation record itself has no sender, so
-    /// checking it overwrites `last`.
+    /// Returns whether the record's sender is revoked. `last` caches the answer for the previous record's sender.
+    ///
+    /// A revocation in the same batch cannot make the cache stale: its own record has no sender, and so resets `last`.
     fn is_revoked(&self, record: &Record, last: &mut (Option<Sender>, bool)) -> bool {
         if record.sender != last.0 {
             let is_revoked = record
@@ -231,8 +231,8 @@ impl State {
         }
     }
 
-    /// Adds the batch's size to two totals of the current index segment: its `weight`, and the bytes that count for the
-    /// cluster's `retention`.
+    /// Adds the batch's size to the totals of the current index segment. `weight` counts all records. `retained_bytes`
+    /// counts only what the cluster's `retention` applies to.
     fn add_batch_size(&mut self, entry_bytes: u64, batch: &Batch) {
         let (mut all, mut retained) = (0, 0);
         for run in batch.records.chunk_by(|a, b| a.topic == b.topic) {
@@ -331,8 +331,8 @@ impl State {
             Some((earlier, offset)) => self.delete_consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.delete_consumed(&key, done.as_slice()),
         }
-        // Update the jobs' cards (their per-job state) before answering a pull, because that update can withdraw
-        // deliveries (see `check_start`). If all deliveries of the pull are withdrawn, the outcome reports 0 jobs.
+        // Update the jobs' stored state before answering a pull, because the update can withdraw deliveries (see
+        // `check_start`). If it withdraws all of them, the pull reports 0 jobs.
         if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
             (action, outcome)
             && self.jobs.has_queue(&key.topic)
@@ -402,8 +402,8 @@ impl State {
         self.store_message_or_result(record, false)
     }
 
-    /// Stores `record` in its topic. `is_result` is true if the record is a job's result for `results.<queue>`. The
-    /// record's row in the topic's table then always has [`crate::Row::is_light`] set.
+    /// Stores `record` in its topic. `is_result` is true if the record is a job's result for `results.<queue>`. A
+    /// result is always stored with the flag [`crate::Row::is_light`].
     fn store_message_or_result(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;

@@ -63,7 +63,8 @@ impl Credentials {
         )
     }
 
-    /// Returns the value of `password_hash` for any password. `salt` must be random. Takes a fraction of a second.
+    /// Hashes the password for the setting `password_hash`. The hash is deliberately slow (a fraction of a second), so
+    /// it also suits passwords that people have chosen. `salt` must be random.
     pub fn slow_password_hash(&self, salt: [u8; 16]) -> String {
         self.pbkdf2_hash(PBKDF2_ROUNDS, &hex(&salt))
     }

@@ -10,7 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
 
-/// Maximum number of waiting clients per kind, for the kinds that use memory or processor time outside the budget.
+/// Maximum number of waiting clients of one costly kind (see `Waiting`). A kind is costly if it uses memory or
+/// processor time that the gateway's budget does not count.
 const MAX_COSTLY_CLIENTS: usize = 512;
 /// Maximum number of waiting clients per kind, for the kinds that need their own channel to a node. A node allows
 /// 16,384 channels per user.

@@ -70,8 +70,8 @@ async fn publish(
 /// The number of records in the answer if a request for a conversation's history has no `count`.
 const DEFAULT_COUNT: u64 = 50;
 
-/// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true. The
-/// simple route ignores them.
+/// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true, and
+/// are ignored otherwise.
 #[derive(JsonSchema)]
 struct HistoryQuery<const STRICT: bool> {
     /// How many of the conversation's newest records to return, at most [`wiber_api::service::HISTORY_LIMIT`].

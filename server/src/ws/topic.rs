@@ -34,7 +34,8 @@ pub(super) struct TopicQuery {
     /// The offset of the first message to send. If it is missing, the socket sends the last fifty existing messages and
     /// then the new ones.
     from: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
+    /// To resume, pass the `cluster` value from the `connected` event. If the cluster has been replaced since then, you
+    /// get an `ended` event and no records.
     cluster: Option<String>,
     /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
     /// notice, and delivery starts at offset 1.

@@ -12,7 +12,7 @@ const SHORT_PAUSE_MS: i64 = 200;
 pub(in crate::job) struct Scale {
     pub whole: Range<i64>,
     pub folds: Vec<Range<i64>>,
-    /// The width of a folded pause, expressed in milliseconds of work.
+    /// A long pause is drawn shortened ("folded"). It takes the same width as this many milliseconds of work.
     fold_ms: f64,
 }
 

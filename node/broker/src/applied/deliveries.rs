@@ -93,8 +93,8 @@ impl Deliveries {
         }
     }
 
-    /// Returns `(offset, attempt)` for each record that was granted to another node's request `receiver`. `None` if
-    /// this node does not remember the request.
+    /// Returns `(offset, attempt)` for each record that was delivered in answer to another node's request. `receiver`
+    /// is the request's id. Returns `None` if this node does not remember the request.
     pub(crate) fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
         let recent = self.recent.lock();
         let grants = recent.grants(receiver)?.iter();

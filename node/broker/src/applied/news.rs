@@ -25,8 +25,8 @@ struct Entry {
 }
 
 impl NewsQueue {
-    /// Queues the stream events (`news`) of a log entry. Charges the entry's full size, `entry_bytes`, against the size
-    /// limit, because the events keep the whole entry in memory.
+    /// Queues the stream events (`news`) of a log entry, or drops them if the queue is full. The events keep the whole
+    /// entry in memory, so its size (`entry_bytes`) counts toward the queue's limit.
     pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<StreamEvent>) {
         let (entries, total) = &mut *self.entries.lock();
         if !news.is_empty() && *total < MAX_BYTES {

@@ -210,9 +210,11 @@ async fn repair_gap(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(
     }
 }
 
-/// Returns whether this node is a leader that blocks all commits, and the other voters could replace it. Both
-/// conditions must hold: the unreadable entries in `gap` are uncommitted, and a majority of the voters lacks them.
-/// `silent` names the members that did not answer. All other members count as lacking the entries.
+/// Returns whether this leader's damaged log blocks all commits, although the other voters could elect a leader that is
+/// not blocked. That is the case if the unreadable entries in `gap` are uncommitted, and a majority of the voters lacks
+/// them.
+///
+/// `silent` names the members that did not answer the request for these entries. All others are assumed to lack them.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

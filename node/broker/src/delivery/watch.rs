@@ -23,8 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a node that serves group members checks that it keeps up with the leader.
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// On a full disk, the leader removes a member or pull this many milliseconds before the deadline of its records. The
-/// deliveries of those records then do not count as attempts.
+/// On a full disk, workers may be unable to answer, and that should not cost their records an attempt. So the leader
+/// removes a group member or a pull this many milliseconds before its records time out.
 const EARLY_REMOVAL_MS: u64 = 250;
 
 /// Returns the timeout for a silent or lagging node. After this time, the leader removes the group members that are
@@ -62,7 +62,7 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         }
         let began = Instant::now();
         remove_holders_on_full_disk(&replica);
-        // Count all deliveries of a lost member as attempts, because it is unknown which records the member has
+        // Every delivery to a lost member uses up an attempt, because we cannot tell which records the member has
         // received.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {

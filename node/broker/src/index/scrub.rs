@@ -56,7 +56,8 @@ impl Index {
         self.finish_cut(&mut written).map(|()| 0)
     }
 
-    /// Verifies the snapshot's files, and returns the number of checked bytes. The error is the path of a damaged copy.
+    /// Verifies the snapshot's files against their checksum, and returns the number of bytes checked. Fails with the
+    /// path of the first damaged file.
     fn check_cut(&self) -> Result<u64, PathBuf> {
         let known = self
             .known_cut

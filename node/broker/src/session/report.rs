@@ -123,8 +123,8 @@ impl Report {
         self.0.broker.source.counters()
     }
 
-    /// Returns `(old role changes, subscription to the trace)`. The subscription starts with the past events in the
-    /// trace's ring buffer. The list holds the role changes that have already dropped out of that buffer.
+    /// Subscribes to the trace, starting with the past events that are still in its ring buffer. Also returns the older
+    /// role changes, which have dropped out of that buffer.
     pub fn trace(&self) -> (Vec<TraceEvent>, TraceSubscription) {
         let trace = self.0.broker.source.trace();
         (trace.earlier_roles(), trace.subscribe())

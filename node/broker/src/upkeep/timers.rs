@@ -79,8 +79,8 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     }
 }
 
-/// Waits for a [`PERIOD`]. While a group has lanes or limits, waits only until the next dispatch, so that a
-/// rate-limited group can reach its configured rate.
+/// Waits for one [`PERIOD`]. If any group has lanes or limits, wakes earlier when the next delivery is due. Otherwise a
+/// rate-limited group could not reach its configured rate.
 async fn await_next_check<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
     let end = Instant::now() + PERIOD;
     while let Leader::Own { term } = replica.leader()
@@ -103,7 +103,8 @@ async fn await_next_check<T>(replica: &Replica, applied: &mut watch::Receiver<T>
     sleep_until(end).await;
 }
 
-/// Appends the due delayed records or a tick, if needed. Returns whether more work is already due.
+/// Appends the delayed records that are due, or an entry that only advances the clock, if needed. Returns whether more
+/// work is already due.
 async fn fire_due_timers(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
     let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
     // Use the lower bound of the current time, so that no record is delivered early.
@@ -213,8 +214,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         .by_due_time((DueTime::ClockMs(0), Origin::default()))
         .next()
     {
-        // On a full disk, write no tick for a record that is already due. That record waits for disk space, so
-        // advancing the clock would not help.
+        // On a full disk, a record that is already due is waiting for space, not for time. So write no entry that only
+        // advances the clock for it.
         Some((DueTime::ClockMs(ms), ..)) if is_full => purpose::purpose_of_releases(&state)
             .and(Some(ms))
             .filter(|ms| *ms > state.clock_ms),
@@ -227,8 +228,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.next_wake_ms(),
         state.consumers.upcoming_retry_ms(state.clock_ms),
     ];
-    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only queues can make progress then.
-    // A full disk accepts a worker's answer to a job, but refuses answers to the records of any other group.
+    // On a full disk, only job queues can make progress, because workers' answers are refused for all other groups. So
+    // ignore the groups' deadlines unless some queue has open jobs.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -292,9 +293,9 @@ pub(crate) fn due_records(
     let mut by_clock = between(DueTime::ClockMs(0), DueTime::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(DueTime::ClusterUs(i64::MIN), DueTime::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Two lists of records are due: one by the replicated clock, and one by cluster time. Each list can add up to half
-    // of `BATCH_BYTES`, and its last added record can exceed that half. If the first list adds a very large message,
-    // the second list is skipped.
+    // Share the entry between the records that are due by the replicated clock and those due by cluster time. Each list
+    // stops once it has added half of `BATCH_BYTES` or more. After a very large message from the first list, the second
+    // list adds nothing.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

@@ -123,7 +123,8 @@ impl Batcher {
         // Whether the last batch had several submitters or overlapped another batch. If so, the batcher yields to
         // collect more submissions. Otherwise it proceeds at once, so that a lone client is not delayed.
         let mut had_company = false;
-        // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
+        // Wait until another batch may be in flight, and only then collect it. This way, the batch includes the
+        // submissions that arrive during the wait.
         while let Ok(mut slot) = slots.clone().acquire_owned().await {
             let first = match held_back.take() {
                 Some(submission) => Some(submission),

@@ -12,23 +12,25 @@ use super::{
 };
 use crate::output::warn;
 
-/// `(time between two reads, bytes per second)`. At this pace, a bucket gets 720 requests a day, which read about 1 GB.
+/// How fast a backup in a bucket is reread to check it: `(time between two reads, bytes per second)`. This makes 720
+/// requests and about 1 GB a day.
 const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
 
 const FOLDER_PACE: (Duration, u64) = (CHECK_INTERVAL, 120_000);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this many failed reads of one file, the backup takes a new base. The threshold triples each time that happens.
-/// Otherwise a store whose reads all fail would fill up with bases.
+/// After this many failed reads of one file, a new full backup (a *base*) is taken. The threshold then triples, so that
+/// a store whose reads all fail does not fill up with full backups.
 const FAILED_READS_BEFORE_BASE: u32 = 3;
 
-/// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS_BEFORE_BASE`].
+/// After this long without a failed read, the number of failures that triggers a new full backup is reset to
+/// [`FAILED_READS_BEFORE_BASE`].
 const THRESHOLD_RESET_TIME: Duration = Duration::from_hours(24);
 
 impl Follower<'_> {
-    /// Rereads the backup's files to detect corruption, until the claim ends. Runs on its own thread, so that a slow
-    /// download delays neither the heartbeats nor the storing of new entries.
+    /// Rereads the backup's files to detect corruption, for as long as this process is the backup's writer. Runs on its
+    /// own thread, so that a slow download delays neither the heartbeats nor the storing of new entries.
     pub(super) fn keep_scrubbing(&self) {
         let store = self.store;
         let (period, bytes_per_s) = if store.is_metered() {
@@ -86,8 +88,8 @@ impl Follower<'_> {
                 if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > THRESHOLD_RESET_TIME {
                     patience = FAILED_READS_BEFORE_BASE;
                 }
-                // Count the failure only if the head file is readable. If it is not, the whole store is failing, and a
-                // new base would not help.
+                // Count the failure only if the backup's head file is readable. Otherwise the whole store is failing,
+                // and a new base (a full backup) would not help.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
                     warn(&format!("{store}/{key} cannot be read; taking a new base"));

@@ -90,7 +90,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Returns a request that revokes the attempts in `lost`. Also adds the new attempt's name to `lost`.
+    /// Builds the request for one attempt to import `body`. `lost` names the earlier attempts that got no answer. The
+    /// request revokes them, so that they cannot take effect later. The new attempt's name is added to `lost`.
     fn build_attempt(&self, body: Bytes, lost: &mut Vec<String>) -> anyhow::Result<admin::AdminRequest> {
         let mut request = admin::post_bytes("/import", body);
         let headers = request.headers_mut();

@@ -14,18 +14,19 @@ use crate::dialer::ClusterId;
 /// the offset that is farthest from the newest delivery is forgotten and can no longer be acknowledged.
 const MAX_REMEMBERED: usize = 4_096;
 
-/// Tracks which records a member has received since its last restart. Shared by the member, its task and its handles.
+/// Tracks which records a group member has received since the cluster or topic was last replaced, which this file calls
+/// a *restart*. Shared by the member, its task and its handles.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deliveries(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// The number of restart events that the program has not received yet. While this is above 0, the program is still
-    /// reading records from before a restart, and these records must not be acknowledged.
+    /// How many replacements of the cluster or topic the program has not been told of yet. While this is above 0, the
+    /// program is still reading old records, which must not be acknowledged.
     untold: usize,
-    /// The id of each record that the program has received since the last restart, by offset. `None` before the first
-    /// restart, when no offset needs checking.
+    /// The ids of the records that the program has received since the cluster or topic was last replaced, by offset.
+    /// `None` if neither was ever replaced, because then no offset needs checking.
     taken: Option<BTreeMap<u64, String>>,
 }
 
@@ -69,8 +70,9 @@ impl Deliveries {
         }
     }
 
-    /// Returns the id of the cluster that must receive the acknowledgement for `offset`. Fails if there has been a
-    /// restart and the program has not received this record since. `id` is the record's id, if the caller knows it.
+    /// Returns the id of the cluster that must receive the acknowledgement for `offset`. Fails if the cluster or topic
+    /// was replaced and the program has not received this record since. `id` is the record's id, if the caller knows
+    /// it.
     pub(super) fn cluster_for_ack(
         &self,
         offset: u64,
@@ -85,7 +87,8 @@ impl Deliveries {
     }
 }
 
-/// The record at `offset` was not delivered since the last restart.
+/// The error for acknowledging a record at `offset` that has not been delivered since the cluster or topic was
+/// replaced.
 pub(super) struct Outdated {
     pub(super) offset: u64,
 }

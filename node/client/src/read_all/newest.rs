@@ -10,8 +10,8 @@ use super::ReadAll;
 use crate::{DetailedPage, ReadError, ReadFrom};
 
 impl ReadAll {
-    /// Returns the first offset to read, and the first page if the search has read it. The topic's offsets are
-    /// `start..=end`.
+    /// Finds where the newest records begin, in a topic with the offsets `start..=end`. Returns that offset, and the
+    /// first page of records if the search happened to read it.
     pub(super) async fn find_newest(
         &mut self,
         start: u64,

@@ -17,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::positions::{Positions, TailState};
 use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
-/// During an outage, the latest error is reported to the tails at this interval.
+/// During an outage, the latest error is reported to the connection's subscriptions at this interval.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
-/// After this many bytes, the trunk yields, so that the tasks woken by the records can run.
+/// After reading this many bytes, the connection's task yields, so that the subscribers can process their records.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
 
 pub(super) enum TailChange {
@@ -27,7 +27,7 @@ pub(super) enum TailChange {
     Remove(Arc<str>, u64),
 }
 
-/// The changes that wait for the task, at most two for each tail.
+/// Subscriptions to add or remove, queued for the connection's task. There are at most two changes per subscription.
 #[derive(Default)]
 struct PendingChanges {
     waiting: Mutex<Vec<TailChange>>,
@@ -50,7 +50,7 @@ impl PendingChanges {
     }
 }
 
-/// One connection that many tails share. Dropping this value closes the connection.
+/// One connection that carries many tails (subscriptions that follow a topic). Dropping this value closes it.
 pub(super) struct Trunk {
     pub first_node: usize,
     changes: Arc<PendingChanges>,

@@ -57,8 +57,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
-        // An empty page is an error here. The loop stops at the first topic that is not a conversation. Such a topic
-        // always follows, because the topic of the speed measurements sorts after all conversations.
+        // The listing never runs out here: the topic of the speed measurements sorts after all conversations, and ends
+        // the loop. So an empty page is an error.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
         let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();
@@ -94,8 +94,8 @@ fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Publishes two records for each key, and then keeps only the newer record. So half of the records in every log entry
-/// are dead.
+/// Publishes two records for each key, and then keeps only the newer one. So half of the records in every log entry are
+/// obsolete.
 pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (row, records) = (Row::Keys, bench.plan.history_messages);
     let before = costs(bench)?;
@@ -124,9 +124,9 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 /// Measures the memory per remembered message id, and then the memory per delayed message.
 ///
-/// The order matters. In a full run, the first measurement fills the node's table of ids. The ids of the delayed
-/// messages then only replace older ids, and add no memory. In a shorter run, the table is not full, so the figure for
-/// a delayed message includes its id.
+/// The ids come first, so that they fill the node's table of ids. The ids of the delayed messages then only replace
+/// older ones, and do not distort the second figure. A shortened run does not fill the table, so its figure for a
+/// delayed message includes the id.
 pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, total) = (connect_to_leader(bench)?, bench.plan.topics);
     for (topic, options, what) in [
@@ -208,7 +208,8 @@ fn disk_mb(bench: &Bench<'_>) -> anyhow::Result<[f64; 2]> {
     .map(|bytes| bytes as f64 / 1e6))
 }
 
-/// Reads the whole topic from one node, and counts its records. Fails if it finds the older of a key's two records.
+/// Reads the whole topic from one node, and counts its records. Each key was written twice, so this fails if it finds a
+/// key's older value.
 fn count_values(conn: &mut Conn, records: u64) -> anyhow::Result<u64> {
     let (mut next, mut values) = (1, 0);
     while next <= records {

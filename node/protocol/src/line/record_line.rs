@@ -159,9 +159,8 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // Send the original NATS header block only if it contains more headers than the record's own list. Ignore the
-        // `dead-` headers in both counts. A dead letter adds them to its own list, but keeps the header block of the
-        // original message, so they would distort the comparison.
+        // Send the original NATS header block only if it has headers that the record's own list lacks, judged by their
+        // counts. Do not count the `dead-` headers: a dead letter adds them to its list but not to the block.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));

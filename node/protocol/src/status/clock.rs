@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClockStatus {
     pub lamport: u64,
-    /// The Lamport time at which this process started: 0 with a new data folder, otherwise the ceiling that the previous
-    /// process stored. `null` for nodes of older versions.
+    /// The Lamport time at which this process started. It is 0 with a new data folder. Otherwise it is the upper bound
+    /// that the previous process stored for its own Lamport times. `null` for nodes of older versions.
     #[serde(default)]
     pub lamport_start: Option<u64>,
     /// How many messages were received at a Lamport time that was not later than their sending time. This happens
@@ -134,9 +134,9 @@ pub struct ClockPeer {
     /// The true clock offset when the peer last answered, to check the measured one. `null` unless both nodes run on
     /// the same machine.
     pub truth_ms: Option<f64>,
-    /// The number of measurements that were compared with the actual offset.
+    /// How many measurements of the peer's clock were checked against its true offset, `truth_ms`.
     pub truth_checked: u64,
-    /// The number of compared measurements that were correct within their error bound.
+    /// How many of the measurements in `truth_checked` matched the true offset within their error bound.
     pub truth_inside: u64,
 }
 

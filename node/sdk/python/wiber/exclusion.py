@@ -16,8 +16,10 @@ async def _record_of(cluster: Cluster, job: Record) -> JobFields:
 
 
 async def excludes_others(cluster: Cluster, job: Record) -> bool:
-    """Returns whether other jobs might be waiting for this job's unique name or key. If so, answering this job can
-    start one of them, and the two must not run at the same time.
+    """Returns whether other jobs might be waiting for this job's unique name or key.
+
+    If so, one of them can start as soon as the worker reports this job's outcome, and must not overlap with this
+    job.
     """
     try:
         queues = (await cluster.ask(line("QUEUES", name=job.topic))).document if job.key else []
@@ -26,8 +28,8 @@ async def excludes_others(cluster: Cluster, job: Record) -> bool:
         if not await cluster.has_records():
             return False
         record = await _record_of(cluster, job)
-        # A job without data was purged, and its details no longer show a unique name. To be safe, assume that it has
-        # one.
+        # If the job has no data, it was purged, and we can no longer see whether it had a unique name. To be safe,
+        # assume that it had one.
         return bool(record.get("unique")) or record.get("base64", record.get("text")) is None
     except WiberError as error:
         log.debug("cannot find out whether other jobs wait for the job %s: %s", job.id, error)

@@ -37,7 +37,7 @@ _CRASHES = {
 
 
 class Failure(Exception):
-    """The failure details that the worker sends to the cluster, after it has reported the failed attempt locally."""
+    """What the worker sends to the cluster about a failed attempt. The failure has already been reported locally."""
 
     def __init__(self, text: str, kind: str | None, delay_ms: int | None, rejects: bool, join: str | None) -> None:
         super().__init__(text, kind, delay_ms, rejects, join)

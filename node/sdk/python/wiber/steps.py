@@ -1,4 +1,7 @@
-"""Steps, waits and joins, each in a plain and an `async` form. The user's code runs in the caller's thread or task."""
+"""A job's steps and its waits for signals or child jobs, each in a plain and an `async` form.
+
+The user's code runs in the caller's thread or task.
+"""
 
 from __future__ import annotations
 
@@ -44,16 +47,17 @@ def enclosing(job: Job) -> Step | None:
 
 
 def listing(job: Job) -> Join | None:
-    """Returns the open join of `job` if the calling code runs inside that join's iterable of children. Otherwise
-    returns `None`.
+    """Returns the `Join` (the wait for child jobs) whose iterable of children is running the calling code. Returns
+    `None` if `job` has no such `Join`.
     """
     return join if (join := _JOIN.get(None)) and join._passage is job._passage and join.is_open else None
 
 
 def note_stray(passage: Passage, message: Message) -> None:
-    """Records that `message` was added while a step or join ran, but outside its context. Such a message is stored
-    only when the job ends. If this run stops before that, later runs skip the stored step or join, and the
-    message is lost. The library then warns.
+    """Remembers a message that could get lost, so that the library can warn if it does.
+
+    `message` was added while a step or a list of children was running, but outside its context. So it is stored
+    only when the job ends. If this run stops earlier, later runs skip the code that added the message.
     """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
@@ -61,8 +65,9 @@ def note_stray(passage: Passage, message: Message) -> None:
 
 
 def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
-    """Logs a warning that the messages of a failed step or join are dropped. If several jobs share a callback, the
-    dropped messages can include some that were meant for other jobs.
+    """Warns that messages are dropped, because the step or the wait for children that added them has failed.
+
+    If several jobs share a callback, some of the dropped messages can belong to other jobs.
     """
     if topics := ", ".join(sorted({message.topic for message in batch.messages})):
         text = "%s drops the messages to %s that were added in the context of %s, which has failed"
@@ -187,7 +192,7 @@ class Step:
 
 
 class _Sleeper:
-    """The base class of waits and joins, which can both put the job to sleep."""
+    """The base class of the calls that can put the job to sleep: waiting for a signal, and waiting for child jobs."""
 
     def __init__(self, passage: Passage, kind: Kind, name: str) -> None:
         self._passage, self._name, self._wanted, self._failure = passage, name, Find(kind, name), passage.failure
@@ -211,8 +216,9 @@ class _Sleeper:
         return blocking(self._passage.write_alone)(write, self._failure)
 
     async def _awrite(self, write: Write) -> Any:
-        # Call `holds_up` on the handler's own event loop. On another loop, the check could run in the gap between two
-        # steps of a concurrent task, and wrongly conclude that all steps have ended.
+        # Before the job sleeps, wait for its other running steps. Check for them (`holds_up`) on the handler's own
+        # event loop. From another loop, the check could fall between two steps of a concurrent task, and see none
+        # running.
         while write.may_sleep and self._passage.holds_up(self._name):
             await on_loop(self._passage.wait_for_others)(self._name)
         return await on_loop(self._passage.write_alone)(write, self._failure)
@@ -245,7 +251,10 @@ class Wait(_Sleeper):
 
 
 class Join(_Sleeper):
-    """A join. Sends its child jobs in batches ("pieces"), so that only one piece is in memory at a time."""
+    """Enqueues child jobs and waits for them.
+
+    Sends the children in batches ("pieces"), so that only one batch is in memory at a time.
+    """
 
     def __init__(self, passage: Passage, name: str, waits: bool) -> None:
         super().__init__(passage, "join", name)
@@ -306,8 +315,8 @@ class Join(_Sleeper):
                 _JOIN.reset(own)
 
     def _last_pieces(self) -> Iterator[Write]:
-        # If another wait or join is in progress, send the remaining children now. The job could go to sleep in that
-        # other wait or join first, and these children must run while it sleeps.
+        # If the job is also waiting for something else, send the remaining children now. That other wait could put the
+        # job to sleep first, and these children must run while it sleeps.
         if self._waits and len(self._passage.calls) > 1:
             if self._piece:
                 yield self._cut(has_more=True)
@@ -315,8 +324,8 @@ class Join(_Sleeper):
         yield self._cut(has_more=False)
 
     def _add(self, child: Message) -> Write | None:
-        """Appends `child` to the current piece. If that piece is already full, starts a new piece and returns the
-        request that stores the full piece.
+        """Adds `child` to the current batch of children. If that batch is already full, `child` starts a new one,
+        and the request that stores the full batch is returned.
         """
         if not (isinstance(child, Message) and child.declaration):
             raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")

@@ -69,8 +69,10 @@ class Subscription:
         return record
 
     def _pop(self) -> Record | None:
-        """Takes the next record. Runs in the reader's thread, so that cancelling the reader cannot lose a record in
-        transit.
+        """Takes the next record.
+
+        Runs in the reader's thread. If the record were passed between threads, cancelling the reader could lose
+        it.
         """
         if self._process is not threads.this_process():
             raise WiberError("a subscription does not survive a fork; subscribe again in the child")

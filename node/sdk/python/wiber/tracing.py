@@ -25,8 +25,10 @@ def _is_installed() -> bool:
 
 
 def headers() -> dict[str, str]:
-    """Returns the `traceparent` and `tracestate` headers of the current span. Omits all other tracing headers,
-    because a duplicate must have the same headers as the original message, except for these two.
+    """Returns the `traceparent` and `tracestate` headers of the current span.
+
+    Other tracing headers are omitted: a message that is sent again counts as a duplicate only if its headers
+    match the original's, and only these two may differ.
     """
     found: dict[str, str] = {}
     if _is_installed():
@@ -37,7 +39,9 @@ def headers() -> dict[str, str]:
 
 
 def with_own(parent: str, own: str) -> str:
-    """Appends the library's own field to the `traceparent` value `parent`. `parent` can be empty."""
+    """Appends a Wiber-specific field, `own`, to the value of a `traceparent` header. That value, `parent`, can be
+    empty.
+    """
     return (_LATER_VERSION + parent[3:] if parent.startswith("00-") else parent) + _OWN_FIELD + own
 
 

@@ -20,11 +20,11 @@ def _name_of(hint: Any) -> str:
 
 
 def as_member(hint: Any, codec: Codec) -> Codec:
-    """Wraps the codec of one union member, so that it refuses a value that was sent as a different member.
+    """Wraps the codec of one type in a union, so that it refuses a value that was sent as another type.
 
-    For example, a producer sends a `B` as `A | B`, and this version of the program expects only `A`. The note
-    lists both types, so the value is refused. A class that was merely renamed does not appear in the note under
-    its new name, and can still decode its values.
+    If the JSON fits several types, the producer lists them in a note, with the real type first. For example, a
+    `B` sent as `A | B` gets the note `B, A`, so a program that expects only `A` refuses it. A renamed class
+    still decodes its values, because the note does not mention its new name.
     """
     name = _name_of(hint)
 
@@ -53,11 +53,11 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         return found
 
     def choose(sent: Any) -> tuple[list[str], dict[str, Any]]:
-        """Returns the names of the best members for decoding `sent`, and the value that each fitting member
-        decodes.
+        """Chooses which types of the union should decode `sent`. Returns the names of the best types, and the
+        decoded value for every type that accepts `sent`.
 
-        Prefers members that encode their value back to the same JSON. The other members lose information: for
-        example, a model can ignore fields, and `datetime` also accepts a plain date.
+        The best types are those that encode the value back to the same JSON, and so lose nothing. For example, a
+        model that ignores some fields does not, nor does `datetime` when given a plain date.
         """
         read, best = fitting(lambda member: member.load(sent)), []
         for name in read if len(read) > 1 else ():
@@ -73,9 +73,9 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         notes.adopt()
         doubt(":type" in notes.found)
         [first, *_], read = notes.run(choose, sent)
-        # A reader that ignores notes decodes the JSON as `first`. Refuse `value` if it does not fit that member,
-        # because it would arrive as a different type. Make an exception if one of the two values is just the `str()` of
-        # the other.
+        # A reader that ignores the attached type notes decodes the JSON as the type `first`. If `value` does not fit
+        # `first`, it would silently change its type, so refuse it. The change is allowed only between a value and its
+        # `str()`.
         is_own_text = str in (type(value), type(read[first])) and str(value) == str(read[first])
         if first not in found and not is_own_text:
             raise Misfit(f"would arrive as {first}, which comes first in its union and looks the same in JSON")

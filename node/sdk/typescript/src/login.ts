@@ -58,7 +58,7 @@ export async function openPlain(host: string, port: number, login: string): Prom
   if (first.startsWith("ERR unauthorized") && !isNeeded)
     throw new Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA");
   if (!isNeeded) {
-    // The node accepts this machine without a login. Find out whether a login is possible anyway, because it restricts
+    // The node accepts this machine without a login. Still check whether a login is possible, because logging in limits
     // the client to its user's rights. This probe sends the user's name without the password.
     const answer = await ask(`${login.split(" ", 2).join(" ")}\n`);
     if (answer.startsWith("ERR unknown")) throw new Denied("unauthorized: this node has no users");

@@ -26,8 +26,8 @@ use crate::mutant::{self, Mutant};
 /// be delivered again. If the job has had its last attempt, it becomes a dead letter at that time instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition<'a> {
-    /// An attempt begins. A NATS consumer tracks no holders, so it sets `holder` to 0 and schedules the job for
-    /// redelivery at the deadline `due_ms`.
+    /// An attempt begins. `holder` is the group member or pull that gets the job. For a NATS consumer, `holder` is 0,
+    /// and the job is scheduled for redelivery at the deadline `due_ms`.
     Delivered {
         delivery: u64,
         holder: u64,
@@ -54,8 +54,8 @@ pub(crate) enum Transition<'a> {
     Slept {
         due_ms: u64,
     },
-    /// The worker extends the job's deadline to `due_ms`. Used only for a job without a holder. If the job has a
-    /// holder, the deadline is stored and extended in the holder instead.
+    /// The worker extends the job's deadline to `due_ms`. Used only for a job with its own deadline. A job that belongs
+    /// to a holder (a group member or a pull) uses the holder's deadline instead.
     Extended {
         due_ms: u64,
     },
@@ -69,7 +69,7 @@ pub(crate) enum Transition<'a> {
     /// The worker has reported an error text. `None` removes the job's stored error.
     Reported(Option<&'a str>),
 
-    // In the following transitions, a job leaves its holder without an answer.
+    // In the following transitions, a delivery ends without an answer from the worker.
     /// The deadline has passed. `is_isolated` says whether the job is isolated for its next attempt.
     TimedOut {
         due_ms: u64,
@@ -118,8 +118,8 @@ pub(crate) enum Transition<'a> {
     Unlocked,
     /// The job is due. It moves into its lane, and waits there for the lane's turn.
     Ready,
-    /// The job is taken away from its holder, or out of its lane's list of due jobs. Nothing else about the job
-    /// changes.
+    /// The job is taken back from the member or pull that has it, or removed from its lane's list of due jobs. Nothing
+    /// else about the job changes.
     Returned,
     /// The job moves to the given lane, because the consumer's lanes have changed.
     Sorted(LaneId),
@@ -128,9 +128,10 @@ pub(crate) enum Transition<'a> {
     /// The job is cancelled or purged. A running job keeps its key locked and counts for `max_running` until the
     /// attempt ends.
     Doomed(EndReason),
-    /// Like `Doomed`, because the job's record is deleted. The job's error is removed, too.
+    /// The job's record is deleted while the job runs. As with `Doomed`, the job ends when its attempt ends. Its stored
+    /// error is removed, too.
     Deleted(EndReason),
-    /// The last attempt of a cancelled or deleted job is over, so its receipt expires.
+    /// The last attempt of a cancelled or deleted job is over, so its worker can no longer answer it.
     Lapsed,
 
     // The following transitions concern the end of a job.
@@ -165,8 +166,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns whether the job stays in its current list after this transition: its holder's jobs, or its lane's due
-    /// jobs. If false, the job is removed from that list.
+    /// Returns whether the job stays in its current list after this transition. That list is either the jobs of one
+    /// group member or pull, or the due jobs of one lane.
     pub(crate) fn stays_listed(self) -> bool {
         matches!(
             self,
@@ -181,8 +182,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns the state that the ledger records for a job that ends with this transition, such as `Done` for
-    /// `Acknowledged`. Returns `None` if the transition adds nothing to the ledger.
+    /// Returns the state to record in the ledger of finished jobs, such as `Done` for `Acknowledged`. Returns `None` if
+    /// this transition adds nothing to the ledger.
     pub(crate) fn final_state(self) -> Option<JobState> {
         match self {
             Self::Acknowledged => Some(JobState::Done),
@@ -208,7 +209,8 @@ impl Transition<'_> {
                     job.due_ms = due_ms;
                 }
             }
-            // A worker that answers has not crashed, so `Nacked`, `Rejected` and `Deferred` reset `losses` to 0.
+            // A worker that answers has not crashed, so `Nacked`, `Rejected` and `Deferred` reset the job's crash count
+            // (`losses`) to 0.
             Self::Nacked { due_ms } => job.fail(Failure::Nacked, due_ms, 0),
             Self::Rejected { due_ms } => job.fail(Failure::Rejected, due_ms, 0),
             Self::Deferred { due_ms } => {

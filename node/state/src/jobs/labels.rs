@@ -1,5 +1,5 @@
-//! Interns the names of jobs, steps, users and workers. Millions of cards share a few names, so a card stores only a
-//! number for each name: its *label*.
+//! Interns the names of jobs, steps, users and workers. Millions of jobs share a few names, so a job's state stores
+//! only a number for each name: its *label*.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,8 +18,8 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    /// Loads the saved texts, without use counts. The caller must then call [`Self::count_use`] for each label of each
-    /// card.
+    /// Loads the saved texts, with no uses counted yet. The caller must then call [`Self::count_use`] for every label
+    /// in every job's stored state.
     pub(super) fn new(texts: Journaled<Label, Arc<str>>) -> Self {
         Self {
             numbers: texts.iter().map(|(label, text)| (text.clone(), *label)).collect(),

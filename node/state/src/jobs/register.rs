@@ -1,5 +1,5 @@
-//! Defines the *register*: the state that all cards of one queue share, including the cleanup that is still to do. A
-//! *slot* is the position of one card in the queue.
+//! Defines `Register`: the state of a job queue as a whole, including its unfinished cleanup. Each job's own state is a
+//! `Card`, and a `Slot` is its position in the queue.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,9 +15,8 @@ use super::card::{Card, Slot};
 pub(crate) struct Register {
     pub queue: Arc<str>,
     pub dead_topic: Arc<str>,
-    /// The topic's next offset when the register was created. Jobs below this offset are older than the register. A
-    /// card is created for them only at their next attempt or their end. That card lacks the job's id, because `apply`
-    /// cannot read stored records.
+    /// The topic's next offset when this `Register` was created. An older job gets its stored state (its `Card`) only
+    /// at its next attempt or its end. That state lacks the job's id, because `apply` cannot read stored records.
     pub first_offset: u64,
     /// The slot number that the next delayed job gets.
     pub next_delayed: u64,
@@ -28,24 +27,25 @@ pub(crate) struct Register {
     /// The last purge of the whole queue, as `(offset, clock_ms)`. The purge deleted the jobs below `offset`, at the
     /// time `clock_ms` of the replicated clock.
     pub purged: (u64, u64),
-    /// The last time that an ended job was removed earlier than the queue's settings say. The value is `(time of the
-    /// removal, how long the job had been kept after its end)`, in milliseconds of the replicated clock.
+    /// The most recent removal of an ended job before its configured retention was over: `(time of the removal, how
+    /// long the job had been kept)`. Both are in milliseconds of the replicated clock.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
-    /// Whether the cards are still being restored from a backup. Meanwhile, lookups and cleanup ignore them.
+    /// Whether the jobs' stored states are still being restored from a backup. Meanwhile, lookups and cleanup ignore
+    /// them.
     pub is_arriving: bool,
     /// The queue's settings as application code last declared them. The current settings differ if an operator has
     /// changed them since.
     pub code: Arc<QueueChanges>,
 
-    /// The range of slots whose cards still need a check against the topic and the group, because they could be
-    /// outdated. The value is `(first, exclusive end)`. Later entries perform the check.
+    /// The jobs whose stored state may be outdated, as a range `(first, exclusive end)`. Later log entries check these
+    /// jobs against the topic and the group.
     pub unreviewed: Option<(Slot, Slot)>,
-    /// Tracks the creation of cards for delayed messages that are older than the register. These cards are created one
-    /// by one, in the order of the message ids. The value is the last id handled, or `None` when all are done.
+    /// The progress of creating a `Card` for each delayed message that is older than this `Register`. The messages are
+    /// handled in the order of their ids. This is the last id handled, or `None` when all are done.
     pub adopts_after: Option<Arc<str>>,
-    /// Set after dead letters were deleted from the start of the dead-letter topic, for as long as cards could still
-    /// refer to those letters.
+    /// Whether the stored state of some jobs may still refer to dead letters that were deleted from the start of the
+    /// dead-letter topic.
     pub has_lost_letters: bool,
 }
 
@@ -60,9 +60,9 @@ impl Register {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
-    /// Returns whether the last purge removes `card`. True if the job is in the purged range and was done by the time
-    /// of the purge. A purge cancels the jobs that are still open, but keeps their cards so that clients can see the
-    /// cancellation.
+    /// Returns whether the queue's last purge removes this job's stored state, `card`. It does if the job is in the
+    /// purged range and was done by then. Unfinished jobs are only cancelled: their state is kept, so that clients can
+    /// see the cancellation.
     pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
         let (below, clock_ms) = self.purged;
         slot < Slot::Offset(below)

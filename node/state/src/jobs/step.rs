@@ -1,5 +1,5 @@
-//! The parts of a card that describe the job's steps, signals, progress and parent. A step's value and a signal's data
-//! are stored as notes, so a step takes only a few bytes here.
+//! The stored state of a job's steps, signals, progress and parent. A step takes only a few bytes here, because step
+//! values and signal data are stored as separate records, called *notes*.
 
 use wiber_protocol::{
     codec::Compact,
@@ -16,14 +16,14 @@ pub(crate) struct StoredStep {
     /// The start of the step, in milliseconds since the job's enqueue. `end_ms` uses the same scale.
     pub start_ms: u64,
     pub end_ms: Option<u64>,
-    /// `(offset, size in bytes)` of the note that holds the step's value or the signal's data.
+    /// `(offset, size in bytes)` of the separate record that stores the step's value or the signal's data.
     pub note: Option<(u64, u64)>,
     /// Whether this step is the one that most recently put the job to sleep.
     pub sleeps: bool,
 }
 
-/// The kind and state of a step. `print` is a hash of a signal's data, which distinguishes a resent signal from a
-/// different one.
+/// The kind and state of a step. `print` is a fingerprint (a hash) of a signal's data. It shows whether a second signal
+/// is a resent copy of the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepStage {
     Value,
@@ -52,7 +52,7 @@ pub(crate) struct ReportedProgress {
     pub clock_ms: u64,
 }
 
-/// The place of a child in its parent's join.
+/// Links a child job to its parent's wait for children (`join`), and gives the child's position among those children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ParentLink {
     pub join: u64,

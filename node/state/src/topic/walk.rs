@@ -40,7 +40,8 @@ impl Topic {
         whole.into_iter().chain(parts.into_iter().flatten())
     }
 
-    /// Returns the offset of each stored record from `offset` on, with its row if it is tracked.
+    /// Returns the offset of each stored record from `offset` on. A record that is tracked individually comes with its
+    /// row in the topic's table.
     pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<Row<'_>>)> {
         let mut rows = self
             .table()
@@ -112,7 +113,8 @@ impl Topic {
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Returns the offset of the newest record that has no row in the table.
+    /// Returns the offset of the newest record that is not tracked individually, and so has no row in the topic's
+    /// table.
     pub fn newest_untracked(&self) -> Option<u64> {
         self.spans.back().map(|span| span.end() - 1)
     }

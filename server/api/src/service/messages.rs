@@ -18,7 +18,7 @@ pub struct PublishRequest {
     /// A message is stored once per id.
     #[serde(default)]
     pub message_id: Option<String>,
-    /// Keeps the lines and the white space of `message`. Only the page sets this.
+    /// Keeps the line breaks and the white space of `message`. Only the dashboard sets this.
     #[serde(skip)]
     pub exact: bool,
 }

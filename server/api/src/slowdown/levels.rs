@@ -1,7 +1,8 @@
-//! Divides the last day of a job name into levels: time ranges whose running times differ by more than chance.
+//! Finds when jobs of one name became slower or faster in the last day. Divides the day into *levels*: time ranges
+//! whose run times differ by more than chance.
 //!
-//! The method is binary segmentation. The day is split at the point where the two sides differ most, and each side is split
-//! again in the same way. Neighbours are then joined again unless their means are several standard errors apart.
+//! The method is binary segmentation. The day is split where the two sides differ most, and each side is split again in
+//! the same way. Neighbours are then merged unless their means are several standard errors apart.
 
 use std::{iter::Sum, ops::Add};
 
@@ -11,10 +12,11 @@ use crate::words::as_float;
 
 /// The minimum number of attempts for a meaningful mean.
 pub(super) const MIN_ATTEMPTS: u64 = 5;
-/// The least ratio between the means of neighbouring levels.
+/// The mean run time must change by at least this factor to count as a new level.
 pub(super) const MIN_LEVEL_RATIO: f64 = 1.5;
-/// The minimum distance between the means of neighbouring levels, in standard errors. The threshold is high to avoid
-/// false positives, because every split point of the day is tested, for every job name.
+/// How far the mean run time must change to count as a new level, in standard errors. The threshold is high because
+/// every possible time of a change is tested for every job name, and so many tests would otherwise give false
+/// positives.
 const MIN_STANDARD_ERRORS: f64 = 4.0;
 /// The standard deviation is assumed to be at least this fraction of the mean. With only a few attempts, the measured
 /// deviation can be too small by chance.
@@ -86,8 +88,9 @@ impl Level {
         self.sample_without_outliers().mean()
     }
 
-    /// Returns the statistics of the level's attempts. Leaves out the first and the last period if they are outliers,
-    /// because these periods can contain attempts of a neighbouring level.
+    /// Returns the statistics of the attempts in this level, a stretch of time with a steady run time. Leaves out its
+    /// first and its last time bucket if they are outliers, because they can contain attempts from before or after the
+    /// stretch.
     pub(super) fn sample_without_outliers(&self) -> Sample {
         let mut kept = self.all;
         for edge in [self.last.sample, self.first.sample] {

@@ -1,4 +1,4 @@
-//! Adds entries to the list *What happened*.
+//! Adds cluster events to the dashboard's list "What happened".
 
 use std::time::Duration;
 
@@ -134,7 +134,8 @@ impl ViewBuilder {
         self.add_step(node, at_ms.saturating_mul(1_000), event_text, None);
     }
 
-    /// Adds an event. If it is a `step` of its term, it is listed after its causes and before its effects.
+    /// Adds an event to the list. `step` is the event's phase within its Raft term, if it has one. Such an event is
+    /// sorted after its causes and before its effects.
     pub(super) fn add_step(
         &mut self,
         node: Option<usize>,

@@ -9,22 +9,23 @@ use std::collections::{BTreeMap, VecDeque};
 use wiber_api::search::{FoundJob, JobSearch, Unsearched};
 use wiber_protocol::job::{JobFilter, JobPage, JobRecord, ScanPlace};
 
-/// The number of jobs that the first step in a queue visits. It is small, so that recent jobs are found quickly even
-/// among many queues. Later steps grow, but only up to `MAX_VISITS`, because a running step delays the gateway's other
-/// reads.
+/// How many jobs a search examines in its first step through a queue. The number is small, so that recent jobs are
+/// found quickly even among many queues. Later steps examine more, but at most `MAX_VISITS`, because a step delays the
+/// gateway's other reads.
 const FIRST_STEP_VISITS: u64 = 64;
 const MAX_VISITS: u64 = 4_096;
 /// A step ends after this many matches. The matches stay in memory until they are added to the answer, or until the request
 /// ends.
 const MAX_MATCHES_PER_STEP: u64 = 16;
 const MAX_LISTED_UNSEARCHED: usize = 20;
-/// The front of a queue before its first step.
+/// The time of the newest possible match in a queue that has not been searched yet. It is the maximum, so that such
+/// queues are searched first.
 const UNSTARTED_FRONT: i64 = i64::MAX;
 
 #[derive(Clone, Default)]
 pub(super) struct MergedSearch {
     pub(super) filter: JobFilter,
-    /// The queues that can still yield matches, keyed by `(front, queue name)`.
+    /// The queues that can still yield matches, keyed by `(time of the newest possible match, queue name)`.
     open: BTreeMap<(i64, String), QueueSearch>,
     /// The totals of the queues that are no longer in `open`.
     closed: JobSearch,
@@ -34,14 +35,14 @@ pub(super) struct MergedSearch {
 struct QueueSearch {
     /// The cursor for the queue's next step. `None` before the first step and after the last step.
     next: Option<String>,
-    /// The matches that have not been returned yet. Here, `looked` of each `ScanPlace` counts from the queue's newest
-    /// job, not from the start of a step.
+    /// The matches that have not been returned yet. In each `ScanPlace`, `looked` counts the jobs examined in the whole
+    /// search of this queue, not just in one step.
     matches: VecDeque<(ScanPlace, JobRecord)>,
     reached_ms: i64,
     looked: u64,
     stored: u64,
-    /// The serial of the job whose id equals the search text. That job was already returned, so it is left out of
-    /// `matches`.
+    /// The serial number of the job whose id equals the search text. That job was already returned, so it is left out
+    /// of `matches`.
     exact: Option<u64>,
 }
 
@@ -61,9 +62,10 @@ impl MergedSearch {
         self.open.len()
     }
 
-    /// Returns the queue, the filter and the limit of the next step, or `None` if the answer is ready. If a job's id
-    /// equals the search text, the answer is ready early: as soon as every queue has had its first step, which looks
-    /// for that id.
+    /// Returns the queue, the filter and the limit of the search's next step, or `None` if the answer is ready.
+    ///
+    /// The first step in each queue looks for a job whose id equals the search text. If one is found, the search ends
+    /// once every queue has had its first step.
     pub(super) fn next_step(&self, answer: &JobSearch, limit: u64) -> Option<(String, JobFilter, u64)> {
         let ((front_ms, queue), source) = self.open.last_key_value()?;
         let has_begun = *front_ms != UNSTARTED_FRONT;
@@ -152,8 +154,8 @@ impl MergedSearch {
         }
     }
 
-    /// Completes the answer. Drops the remaining matches, so that the next request finds them again with their current
-    /// states.
+    /// Completes the answer to this request. Matches that did not fit are dropped, so that the next request finds them
+    /// again with their current states.
     pub(super) fn pause(&mut self, answer: &mut JobSearch) {
         *answer = JobSearch {
             exact: std::mem::take(&mut answer.exact),

@@ -23,7 +23,8 @@ use crate::{
     sample::Sample,
 };
 
-/// The sample traffic is offered only up to this number of topics. A cluster with more topics is in real use.
+/// The dashboard offers to generate sample traffic only if the cluster has at most this many topics. A cluster with
+/// more is in real use.
 const MAX_TOPICS_FOR_SAMPLE: u64 = 2;
 /// How long a request waits for the scan of topics and groups, so that a hanging leader does not block the Cluster
 /// page.
@@ -62,8 +63,8 @@ fn node_problems(node: &NodeView) -> Vec<String> {
     texts
 }
 
-/// Wraps each word of a node's sentence in Unicode bidi isolates. Names contain no spaces, so each name in the sentence
-/// is isolated as a whole.
+/// Wraps each word in Unicode bidi isolates, so that a right-to-left name cannot reorder the sentence around it.
+/// Wrapping word by word is enough, because names contain no spaces.
 fn isolated_words(sentence: &str) -> String {
     sentence
         .split(' ')
@@ -148,7 +149,7 @@ async fn scan_topic_problems(reports: Reports) -> Result<Attention, ApiError> {
     Ok(attention)
 }
 
-/// Returns the current problems of the topics and groups. Falls back to the last known problems.
+/// Returns the current problems of the topics and groups, or the last known problems if they cannot be scanned now.
 async fn latest_topic_problems(reports: Reports, is_out: bool) -> Attention {
     let last = reports.last_attention.lock().clone();
     // During an outage, keep the last result instead of scanning again. No group makes progress in an outage, so a new

@@ -1,5 +1,5 @@
-//! Finds the events of one message. An event counts only if its own range of entries or records contains the message.
-//! If sampling dropped an event, a later event is never used as a substitute.
+//! Finds the trace events of one message: those whose range of log entries or records contains it. If sampling dropped
+//! one of them, it stays missing; no later event is used in its place.
 
 use std::collections::BTreeMap;
 

@@ -100,7 +100,7 @@ impl Spans<'_> {
         spans
     }
 
-    /// Returns the steps that run side by side on all nodes.
+    /// Returns the spans for replicating and flushing the message, which happen on all nodes in parallel.
     fn replication_spans(&self) -> Vec<MessageSpan> {
         let decisive = self
             .facts

@@ -1,4 +1,4 @@
-//! Runs the two tables of rights in `docs/app-port.md`.
+//! Tests that the gateway enforces the two tables of rights in `docs/app-port.md`.
 
 use serde_json::{Value, json};
 

@@ -57,9 +57,9 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // Refuse the join if a member with the same name is the leader, or is a *rival* at a different address than the
-        // joining node. A running voter is always a rival. A running learner is a rival only if the joining node's Raft
-        // id is not in the membership yet.
+        // Refuse the new node if it would displace a member with the same name. The leader is never displaced. A member
+        // at another address is not displaced while it runs, except for a learner when the new node's Raft id is
+        // already in the membership.
         let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

@@ -41,8 +41,8 @@ impl Trace {
         newest.is_some_and(|index| index >= entries.start())
     }
 
-    /// Like [`Self::allow_local_event`], but with a larger burst allowance if `is_followed`. So the events of a
-    /// followed publish still pass when other events are already omitted.
+    /// Like [`Self::allow_local_event`], but allows a larger burst if the event belongs to a publish that is traced
+    /// step by step (`is_followed`). That trace then stays complete while other events are dropped.
     pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_local(kind, self.monotonic_us()))
             || self.allow_local_event(kind)

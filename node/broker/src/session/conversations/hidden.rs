@@ -41,7 +41,8 @@ pub enum NotStored {
 /// A hidden topic with one record for each key.
 pub(super) struct HiddenTopic {
     pub name: &'static str,
-    /// The topic's limit of keys is the cluster's limit of tracked records, divided by this number.
+    /// Sets how many keys the topic may have: the cluster's limit of individually tracked records, divided by this
+    /// number.
     pub share_of_tracked: u64,
     /// Which key is discarded when the topic has reached its limit of keys.
     pub discard: Discard,

@@ -53,8 +53,8 @@ impl Session {
                 increment_by(&counters.forwarded, named.len());
                 let topics = named.iter().map(|(topic, _)| topic);
                 self.memory.own_writes.remember(topics.zip(outcomes));
-                // If a job was dropped as a duplicate, the answer needs the id of the existing job. If this node does
-                // not know that job yet, wait until it has applied the session's changes.
+                // The answer for a duplicate job must contain the id of the original job. If this node does not know
+                // the original yet, wait until the node has applied this session's writes.
                 let lacks_kept = named.iter().zip(outcomes).any(|((topic, _), outcome)| matches!(outcome, PublishOutcome::Job(JobOutcome::Kept { serial }) if self.id_of(topic, *serial).is_none()));
                 if lacks_kept && let Some(replica) = self.broker.replica() {
                     Box::pin(self.memory.own_writes.await_changes(&replica)).await;
@@ -70,9 +70,11 @@ impl Session {
         (named, result)
     }
 
-    /// Finds the duplicate messages of each step that was refused with `ID_TAKEN`, and sets their outcomes to
-    /// `ID_TAKEN` too. The worker can then repeat the step without those messages. The search is needed because `apply`
-    /// does not report which messages are duplicates. Marks nothing if this node cannot catch up with the leader.
+    /// Marks the messages that caused a job's step to be refused as a duplicate, by setting their outcomes to
+    /// `ID_TAKEN`. The worker can then repeat the step without them.
+    ///
+    /// `apply` reports `ID_TAKEN` only for the whole step, so the messages are looked up here. Marks nothing if this
+    /// node cannot catch up with the leader.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;

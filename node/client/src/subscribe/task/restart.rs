@@ -13,9 +13,8 @@ use crate::{
 /// A restart that is not reported yet. The application receives it as soon as a node has sent the new position.
 pub(crate) struct PendingRestart {
     restart: Restart,
-    /// The subscription's position in the previous cluster. If the new node would start later than this, the
-    /// subscription resumes at this position instead. A restored cluster can contain the records between the two
-    /// positions.
+    /// The subscription's position in the previous cluster. If the new node offers a later start, the subscription
+    /// resumes here instead, because a restored cluster can still have the unread records in between.
     earlier: Option<Position>,
 }
 
@@ -42,7 +41,8 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Discards the position. The next `SUBSCRIBE` starts at `start`, or with the whole table.
+    /// Discards the position. The next `SUBSCRIBE` starts at `start`. A subscription to a table instead reads the whole
+    /// table again.
     pub(super) fn restart(&mut self, restart: Restart, start: SubscribeStart) {
         let start = if self.is_table { SubscribeStart::New } else { start };
         let earlier = matches!(start, SubscribeStart::Since(_)).then_some(self.position);
@@ -51,7 +51,8 @@ impl SubscriptionTask {
         self.pending_restart = Some(PendingRestart { restart, earlier });
     }
 
-    /// Accepts the start position that a node reports. If a restart is pending, reports the restart before any record.
+    /// Accepts the start position that a node reports. If the subscription has had to start anew, tells the program so
+    /// before any record is delivered.
     pub(super) async fn accept_node_start(&mut self, node: Position) -> Result<(), Disconnect> {
         self.position.accept_start(node)?;
         let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {
@@ -65,7 +66,8 @@ impl SubscriptionTask {
         earlier.map_or(Ok(()), |_| Err(Disconnect::Moved))
     }
 
-    /// Delivers all held-back records, and then reports `restart` with the new position.
+    /// Delivers all records that were held back for sorting. Then tells the program that the subscription starts anew,
+    /// why (`restart`), and at which position.
     pub(super) async fn emit_restart(&mut self, restart: Restart) -> Result<(), Disconnect> {
         tracing::warn!(
             "the subscription to {} starts anew: {restart}",

@@ -12,7 +12,7 @@ pub(crate) fn assert_detected_as(broken: Mutant, words: &str) {
     assert_detected_by(run, broken, words);
 }
 
-/// Like [`assert_detected_as`], for a mutant that only few seeds expose.
+/// Like [`assert_detected_as`], but starts at `first_seed`. Use it for a deliberate bug that only a few seeds expose.
 fn assert_detected_from(first_seed: u64, broken: Mutant, words: &str) {
     let later = |plan: Plan| {
         run(Plan {
@@ -23,8 +23,8 @@ fn assert_detected_from(first_seed: u64, broken: Mutant, words: &str) {
     assert_detected_by(later, broken, words);
 }
 
-/// Checks that some seed detects the mutant with a failure that contains `words`. With other seeds, another oracle may
-/// detect the mutant first.
+/// Checks that the simulation detects the deliberate bug `broken`: at least one seed must fail with a message that
+/// contains `words`. Other seeds can fail with another message, if a different check catches the bug first.
 pub(crate) fn assert_detected_by(run: impl Fn(Plan) -> Outcome, broken: Mutant, words: &str) {
     catch_panics();
     let is_detected = (0..SEEDS).any(|seed| {

@@ -37,8 +37,8 @@ fn pull_parent(conn: &mut Conn) -> anyhow::Result<String> {
     Ok(receipt)
 }
 
-/// Sends the `STEP --join` requests that add the children at `positions` to a join. `total` is the number of children
-/// in the whole join.
+/// Sends the `STEP --join` requests that give a parent job the children at `positions` to wait for. `total` is the
+/// number of all its children.
 fn list_children(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
     let piece = |at| {
         let from = positions.start + at * CHILDREN_PER_REQUEST;

@@ -1,4 +1,4 @@
-//! The activities on the gateway's port and the nodes' HTTP ports.
+//! The soak test's workloads for HTTP: on the gateway's port and on the nodes' HTTP ports.
 
 use std::{
     io::{Read as _, Write as _},

@@ -1,4 +1,4 @@
-//! The activities on the NATS port. Each round ends by dropping its connection, with whatever it still has open.
+//! The soak test's workloads for the NATS port. Each round ends by dropping its connection without any cleanup.
 
 use std::time::Duration;
 

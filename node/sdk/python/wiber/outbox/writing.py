@@ -36,8 +36,8 @@ def _transaction(tx: object) -> Database:
 
 
 def _row_of(job: Message) -> tuple[str, str, str, str, str, str, bytes]:
-    # Use a random id. The cluster would refuse a numbered id from `new_id` if its row commits long after a row with a
-    # higher number.
+    # Use a random id, not a sequential one from `new_id`. Rows can commit out of order, and the cluster refuses a
+    # sequential id that arrives long after a higher one.
     token, declaration = os.urandom(12).hex(), (job.declaration or b"").decode().strip()
     return job.id or token, token, job.topic, declaration, f" {job._options.decode()}", job.terms.decode(), job.body
 

@@ -27,8 +27,8 @@ impl State {
                     .saturating_sub(card.release.map_or(0, |(_, ms)| ms)),
             ),
             (DueSince::ClockMs(due_ms), _) => Some(now.clock_ms.saturating_sub(due_ms)),
-            // The waiting time is unknown. `Stored` reaches this arm if the job was enqueued before its queue had
-            // cards, or if the job runs again because its group was rewound.
+            // The waiting time is unknown. For `Stored`, either the job was enqueued before its queue kept per-job
+            // state, or it runs again because its group was rewound.
             (DueSince::Stored | DueSince::Unknown, _) => None,
         };
         event.waited = waited_ms.map(Durations::single).unwrap_or_default();

@@ -1,9 +1,10 @@
 //! Passes a unique name from job to job.
 //!
-//! A unique name belongs to at most two jobs: one that is allowed to run, and a successor (see `is_name_taken` for the
-//! one exception). The successor is *held*: it is stored as a delayed message without a due time. Its due time is set
-//! once the first job has ended and is no longer on a worker. Because waiting is just a delay, the delivery engine
-//! needs no logic for unique names.
+//! At most two jobs share a unique name: one may run, and its successor waits. (`is_name_taken` describes the one
+//! exception.)
+//!
+//! The successor is *held*: stored as a delayed message without a due time. It gets a due time once the first job has
+//! ended and no worker runs it any more. So to the delivery code, the successor is an ordinary delayed message.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
@@ -19,8 +20,8 @@ use crate::{
 };
 
 impl State {
-    /// Returns the open jobs that hold the unique name `name`. Checks with the queue's group that each job is still
-    /// open, because a card can be stale after its job was deleted.
+    /// Returns the unfinished jobs that have the unique name `name`. A job's stored state can outlive its deletion, so
+    /// each job is also checked against the queue's consumer group.
     pub(super) fn unique_name_holders(
         &self,
         number: u64,
@@ -43,14 +44,13 @@ impl State {
 
     /// Returns whether the job in `slot` is dead and another job has since taken its unique name.
     ///
-    /// A dead job can be *parked*: it keeps its key locked. Two kinds of job do not count as having taken a parked
-    /// job's name:
+    /// If the dead job still keeps its key locked (it is *parked*), two kinds of job do not count:
     ///
-    /// - A job that waits for the same key. Counting it would deadlock: it waits for the dead job's key, while the dead
-    ///   job cannot be retried without the name. After the retry, both jobs hold the name, and the lock on the key
-    ///   keeps them from running at the same time.
-    /// - A single delayed job, whose key is unknown. That job becomes the dead job's successor. But if the delayed job
-    ///   already has a successor of its own, the name counts as taken.
+    /// - A job that waits for the same key. Counting it would deadlock: it needs the dead job's key, and the dead job
+    ///   needs the name to be retried. After the retry, both jobs have the name, but the key's lock keeps them from
+    ///   running together.
+    /// - One delayed job, whose key is not known yet. It will wait for the retried job to end. If two delayed jobs have
+    ///   the name, it does count as taken.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         let Some(name) = self.dead_job_unique_name(number, slot) else {
             return false;
@@ -76,7 +76,7 @@ impl State {
             .map(|claim| claim.name)
     }
 
-    /// Releases the held successor for the unique name `name`, if no other job holds that name any more.
+    /// Lets the job that waits for the unique name `name` become due, if no other job has that name any more.
     pub(super) fn release_successor(&mut self, number: u64, name: (u64, u64)) {
         let claimants: Vec<_> = self.unique_name_holders(number, name).collect();
         if let [(slot, card)] = &claimants[..]
@@ -103,8 +103,8 @@ impl State {
         }
     }
 
-    /// Puts the delayed job with the unique name `name` on hold, because a retried job has reclaimed that name and must
-    /// end first.
+    /// Keeps the delayed job with the unique name `name` from becoming due. A retried job has taken that name back, and
+    /// must end first.
     pub(super) fn hold_successor(&mut self, number: u64, name: (u64, u64)) {
         let queue = self.jobs.register(number).queue.clone();
         let successor = self

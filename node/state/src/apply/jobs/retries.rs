@@ -1,16 +1,18 @@
-//! Extends the retry of a parent to its failed children, so that a single retry is enough.
+//! Retries a parent job's failed children together with the parent, so that a single retry is enough.
 //!
-//! A complete join ignores changes to its children, so that each run of the parent sees the same outcomes. Retrying the
-//! parent *reopens* the join: the dead children are retried, and the parent lists its children and waits for them
-//! again.
+//! A *join* is a parent's wait for its children. Once complete, a join ignores changes to the children, so each run of
+//! the parent sees the same outcomes. Retrying the parent *reopens* the join: the dead children are retried, and the
+//! parent lists its children and waits again.
 //!
-//! A worker can *blame* a join, that is, name it as the cause of the job's error. A blamed join is reopened even if
-//! later steps are stored. Its children that ended without a result are *renewed*: each is stored as a new job from the
-//! parent's list, because the old job's data could already be deleted. Only a blamed join renews children, because a
-//! missing result does not matter to a parent that never reads it.
+//! A worker can *blame* a join, that is, name it as the cause of the parent's error. This has two effects:
 //!
-//! A run stops at its first error, so it blames only one join. The retry therefore stays *due* for the other joins. If
-//! a later run blames one of those joins, that join is reopened at once, and the parent runs again instead of dying.
+//! - The join is reopened even if the parent has stored later steps.
+//! - Children that ended without a result are *renewed*: stored as new jobs from the parent's list, because their old
+//!   data may be deleted. Other joins skip this, because a missing result does not matter to a parent that never reads
+//!   it.
+//!
+//! A run stops at its first error, so it blames only one join. The other joins therefore remember the retry. If a later
+//! run blames one of them, it is reopened at once, and the parent runs again instead of dying.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, JobStatus, StepKind},
@@ -26,8 +28,8 @@ use crate::{
 };
 
 impl State {
-    /// Marks the join that `error` names as the cause of the job's failure, so that a retry reopens that join. `error`
-    /// is the error record of the job's last attempt.
+    /// If the error of the job's last attempt names a wait for child jobs, marks that wait as the cause of the failure.
+    /// Retrying the job then retries those children too.
     pub(super) fn blame_join(&mut self, number: u64, slot: Slot, card: &Card, error: &Record) {
         if self.format.at_least(FLOWS_FORMAT)
             && !mutant::is_broken(Mutant::FailedJoinStaysClosed)
@@ -55,8 +57,8 @@ impl State {
         }
     }
 
-    /// Clears the blame on the card's complete joins (see `blame_join`). Called when a new attempt begins, because that
-    /// attempt might not hit the same error.
+    /// Forgets which completed wait for child jobs caused this job's last failure (see `blame_join`). Called when a new
+    /// attempt begins, because that attempt might not hit the same error.
     pub(super) fn clear_join_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
@@ -70,7 +72,8 @@ impl State {
         }
     }
 
-    /// Reopens the joins of a job that was retried during its backoff.
+    /// Retries the failed children of a parent job, if the parent was retried by request while it waited for its next
+    /// attempt.
     pub(super) fn retry_failed_parent(&mut self, number: u64, slot: Slot) {
         if self.format.at_least(FLOWS_FORMAT)
             && let Some(card) = self.jobs.cards.get(number, slot)
@@ -80,17 +83,19 @@ impl State {
         }
     }
 
-    /// Reopens joins of a retried parent, so that their failed children run again. Two kinds of join are reopened:
+    /// Makes the failed children of a retried parent run again, by reopening the parent's wait for them (a *join*). A
+    /// join is reopened in two cases:
     ///
-    /// - The join that the worker blamed for the error.
-    /// - A join with dead children, because those children probably caused the failure. This join stays closed if a
-    ///   later step or join is stored that could depend on its outcomes.
+    /// - The worker named it as the cause of the error.
+    /// - It has dead children, which probably caused the failure, and nothing stored later could depend on its
+    ///   outcomes.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
             has_later_step |= step.stage == StepStage::Value;
             let Some(id) = step.join() else { continue };
-            // A later join can depend on this one only if it began after this one ended.
+            // Check whether anything stored later could depend on these children's outcomes. A later wait for children
+            // counts only if it began after this wait ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
             let join = self.jobs.joins.get(id).filter(Join::is_final);
             self.mark_retry_due(id);
@@ -113,8 +118,8 @@ impl State {
         self.record_child_end_time(id);
     }
 
-    /// Sets `is_retry_due` on the complete join `id`, so that the parent's retry can still reach this join later. If a
-    /// later run blames this join for an error, the join is reopened at once.
+    /// Remembers that the parent job was retried after its wait for children, `id`, had completed. If a later run of
+    /// the parent fails because of these children, the wait is then reopened at once.
     fn mark_retry_due(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
@@ -123,7 +128,8 @@ impl State {
         }
     }
 
-    /// Returns whether a child of the join `id` has ended without a result, and cannot be retried.
+    /// Returns whether a child job has ended without a result and cannot be retried. `id` identifies the parent's wait
+    /// for its children.
     pub(super) fn lacks_result(&self, id: u64, (position, child): (u64, Child)) -> bool {
         let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
             return true;
@@ -155,8 +161,11 @@ impl State {
         }
     }
 
-    /// Replaces the child at the join position `link` with the job `new`, which was just stored. The new job inherits
-    /// the old job's steps, so that no stored step runs again. The old job then expires like a job without a parent.
+    /// Replaces a child job with the job `new`, which was just stored. `link` is the old child's position among the
+    /// children that its parent waits for.
+    ///
+    /// The new job inherits the old job's stored steps, so that they do not run again. The old job then expires like a
+    /// job without a parent.
     pub(super) fn renew_child(&mut self, link: ParentLink, new: Child) {
         let old = self.jobs.joins.children(link.join, link.position).next();
         self.jobs.joins.replace(link, new);
@@ -184,8 +193,8 @@ impl State {
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // If the old job ended while it was waiting in this join, the join's children were cancelled. Mark
-                    // the join as blamed, so that the new job stores those children again.
+                    // If the old job ended while it waited for these children, they were cancelled. Mark the wait as
+                    // the cause of the failure, so that the new job enqueues them again.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.mark_retry_due(id);

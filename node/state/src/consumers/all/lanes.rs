@@ -15,8 +15,8 @@ use crate::{
     now::Now,
 };
 
-/// The work budget of one log entry for sorting jobs into lanes, as a multiple of `max_search_steps()`. All consumers
-/// share this budget.
+/// Limits the work of sorting jobs into lanes: each log entry allows this many times `max_search_steps()` steps, for
+/// all consumers together.
 const PLANS_PER_ENTRY: usize = 2;
 
 impl Consumers {

@@ -57,10 +57,11 @@ impl Consumers {
         }
     }
 
-    /// Applies a node's request for messages. `is_kept` is true if the stream keeps a message only while a consumer
-    /// needs it. A consumer without acknowledgements would stop needing a message at its delivery, and the stream could
-    /// delete the message before the node has sent it. So with `is_kept`, such a consumer keeps each delivered message
-    /// until it is sent.
+    /// Applies a node's request for messages.
+    ///
+    /// `is_kept` is true if the stream deletes each message that no consumer needs any more. A consumer without
+    /// acknowledgements then keeps each granted message until the node has sent it. Otherwise, the stream could delete
+    /// the message too early.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,

@@ -1,5 +1,5 @@
-//! The delivery counters and the acknowledgement floor of a consumer, as NATS clients see them. The delivery counter
-//! also numbers the receipts.
+//! The delivery counters and the acknowledgement floor of a consumer, as NATS clients see them. The delivery count also
+//! gives each delivery the number that identifies it in an acknowledgement.
 
 use wiber_protocol::{codec::Compact, wire};
 
@@ -49,8 +49,8 @@ impl Progress {
     pub(crate) fn record_transition(&mut self, transition: Transition<'_>, job: &PendingJob) {
         match transition {
             Transition::Dead { .. } | Transition::GivenUp => self.exhausted += 1,
-            // The redelivery was never sent, so a group subtracts it from the count. A NATS consumer (holder 0) keeps
-            // counting it, to match `nats-server`.
+            // A redelivery that was never sent does not count for a group. For a NATS consumer (`holder` is 0) it still
+            // counts, as in `nats-server`.
             Transition::Unsent if job.holder > 0 && job.attempts > 1 => {
                 self.redeliveries = self.redeliveries.saturating_sub(1);
             }
@@ -58,9 +58,11 @@ impl Progress {
         }
     }
 
-    /// Advances the acknowledgement floor after the job at `offset` has ended. The floor must stay below two unfinished
-    /// jobs. `first` is the oldest pending job. `passed` is a lower bound for the offsets of the undelivered jobs that were
-    /// skipped, and now wait in a lane or have an unlocked key.
+    /// Advances the acknowledgement floor after the job at `offset` has ended. The floor stays below every unfinished
+    /// job.
+    ///
+    /// `first` is the oldest pending job. `passed` is a lower bound for the offsets of jobs that were skipped and still
+    /// wait for their first delivery, either in a lane or after their key was unlocked.
     pub(crate) fn advance_ack_floor(
         &mut self,
         offset: u64,

@@ -1,13 +1,13 @@
-//! Chooses the jobs that a consumer delivers next. Members, pulls and NATS consumers all ask [`Consumer::choose_jobs`].
+//! Chooses the jobs that a consumer delivers next. Group members, pulls and NATS consumers all use
+//! [`Consumer::choose_jobs`].
 //!
-//! Jobs are chosen in one of three ways. A paused or deferred consumer chooses none.
+//! A paused or deferred consumer chooses no jobs. Otherwise, there are three cases:
 //!
-//! - Without lanes, limits and priorities, one [`DeliveryPlan`] lists all chosen jobs: first the due retries, and then jobs
-//!   from the backlog.
-//! - With lanes, limits or priorities, the lanes pick one job at a time, because each delivery changes whose turn it
-//!   is.
-//! - A job that has crashed its workers is *isolated*. It goes only to a holder that asks for such a job. The
-//!   consumer's limits still apply to the job.
+//! - If the consumer has no lanes (sub-queues by key), limits or priorities, one [`DeliveryPlan`] lists all chosen
+//!   jobs: first the due retries, then jobs from the backlog.
+//! - If it has any of these, jobs are picked one at a time, because each delivery changes which lane is next.
+//! - A job that has crashed its workers is *isolated*: it goes only to a worker that asks for isolated jobs. The
+//!   consumer's limits still apply to it.
 
 use wiber_protocol::stream_op::AckPolicy;
 
@@ -203,8 +203,9 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // Set the backlog's position back to `plan.next`, in case `take` has advanced it too far. That happens
-            // after a node reports an unsent message of a deleted consumer that had the same name as this consumer.
+            // `take` can advance the backlog too far, so move it back to `plan.next`. This happens in a rare case: a
+            // consumer is deleted and created again under the same name, and a node then reports an unsent message of
+            // the old one.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
@@ -300,8 +301,8 @@ impl Consumer {
         NextChoice::Nothing
     }
 
-    /// Moves the due retries into their lanes. Also reopens each lane that is no longer deferred or blocked by its rate
-    /// limit. Returns whether the caller can go on to choose a job.
+    /// Prepares the lanes (sub-queues by key) for choosing a job, and returns whether they are ready. Moves each due
+    /// retry into its lane, and reopens the lanes whose deferral or rate-limit pause has ended.
     fn prepare_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
         if !self.backlog.register_job_request() {
             return false;

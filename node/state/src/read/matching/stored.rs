@@ -27,8 +27,8 @@ impl State {
     /// Removes from `entries` each entry whose matching records are certainly all deleted, so that the caller does not
     /// read it from the log.
     pub fn drop_deleted_entries(&self, entries: &mut Vec<MatchedEntry>) {
-        // An entry lists only the first offset of each topic. That topic's records end before its first offset in the
-        // next newer entry. So visit the entries newest first, and keep each topic's most recently seen first offset in
+        // An entry tells where its records of a topic begin, but not where they end. They end before the next entry's
+        // records of that topic begin. So visit the entries newest first, and remember that boundary for each topic in
         // `ends`.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
@@ -54,8 +54,8 @@ impl State {
         entries.reverse();
     }
 
-    /// Counts the matching records from the address `from` on. The result is an estimate if `from` is in the middle of a
-    /// sealed segment or a chunk. Returns `None` if too many topics would have to be visited.
+    /// Counts the records that match `pattern`, from the log index `from` on. The result is an estimate if `from` is in
+    /// the middle of a sealed segment or a chunk. Returns `None` if too many topics would have to be visited.
     pub fn matching_records(&self, pattern: &Pattern, from: u64) -> Option<u64> {
         let is_cleaned = from < self.upkeep.chunks.uncleaned;
         let topics = self.topics_written_since(pattern, from)?;
@@ -70,8 +70,7 @@ impl State {
         (!is_cleaned || topics.len() <= MAX_SEARCHED_TOPICS).then(|| topics.iter().map(count).sum())
     }
 
-    /// Returns the first chunk that could contain matching records from the address `from` on. The chunk can turn out
-    /// to have none.
+    /// Returns the first chunk that might contain records that match `pattern`, from the log index `from` on.
     pub(super) fn next_matching_chunk(&self, pattern: &Pattern, from: u64) -> Option<ChunkPlace> {
         let next = self.upkeep.chunks.chunks_from(from).next()?;
         match self.topics_written_since(pattern, from) {
@@ -87,8 +86,8 @@ impl State {
         self.topics.candidates(pattern).nth(MAX_CANDIDATES).is_some()
     }
 
-    /// Returns the non-empty topics that match `pattern` and were written at the address `from` or later. Returns
-    /// `None` if there are too many candidates.
+    /// Returns the non-empty topics that match `pattern` and were written at the log index `from` or later. Returns
+    /// `None` if too many topics would have to be examined.
     fn topics_written_since<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Option<Vec<&'a Topic>> {
         let topics = self.topics.candidates(pattern).filter(|(name, topic)| {
             topic.last_log_index >= from && topic.records() > 0 && pattern.matches(name)
@@ -103,8 +102,8 @@ impl State {
             .chunk_covering(topic.chunk_address(topic.next_stored(offset)?)?)
     }
 
-    /// Converts the address `from` to an offset of `topic`, for the cleaned part of the log. A binary search skips the
-    /// records of all chunks that end below `from`.
+    /// Converts the log index `from` to an offset of `topic`, in the part of the log that was rewritten into chunks.
+    /// Returns the first offset whose chunk does not end before `from`.
     fn offset_in_chunks(&self, topic: &Topic, from: u64) -> u64 {
         let (mut first, mut beyond) = (topic.log_start_offset, topic.high_watermark + 1);
         while first < beyond {

@@ -1,4 +1,4 @@
-//! Tests the variable that pins the log format.
+//! Tests `WIBER_MAX_LOG_FORMAT`, the environment variable that limits the log format of a node.
 
 use serde_json::json;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;

@@ -49,8 +49,8 @@ impl Clients {
         clients
     }
 
-    /// Returns a program that identifies itself as a named worker. The program does not create queues, so only the
-    /// operator declares the queue.
+    /// Returns a simulated client that identifies itself as a named worker. It never creates the queue, which is left
+    /// to the operator.
     fn task_program(&self, kind: &str, number: u64) -> Program {
         let (mut program, mut worker) = (self.program(kind, number), WorkerInfo::default());
         worker.name.clone_from(&program.name);

@@ -1,5 +1,5 @@
-//! Simulated workers of one group with order by key. They finish their jobs with a result, and also fail, stall, crash and
-//! finish twice. An operator redrives and drops their dead letters.
+//! Simulated workers of a group that keeps the order within each key. They finish jobs with a result, but sometimes
+//! fail, stall, crash or finish a job twice. A simulated operator retries or drops the dead letters.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -30,8 +30,8 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const KEYS: [&str; 12] = ["a", "a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 impl Clients {
-    /// Starts a publisher, a reader and group members that use the older, released commands. The workers start after
-    /// `delay`, and their first request switches the log to format 3.
+    /// Starts the workers after `delay`. Their first request switches the log to format 3. A publisher, a reader and
+    /// some group members start at once, and use only the commands of earlier releases.
     pub(crate) fn start_workers(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::without_tasks(cluster, 2);
         tokio::spawn(clients.publisher(0).run());

@@ -52,8 +52,8 @@ struct History {
     /// The operations in progress, each with its thread number in the tester. `None` means that the operation is not
     /// part of the history.
     open: BTreeMap<Operation, Option<usize>>,
-    /// The number of operations whose results the tester does not get, because they ended too late for the history or
-    /// got no answer.
+    /// The number of operations whose results the linearizability tester never sees: they got no answer, or ended too
+    /// late to be included in this history.
     without_end: usize,
 }
 
@@ -73,8 +73,8 @@ impl Histories {
         history.open.insert(operation, thread);
     }
 
-    /// Passes an operation's result to the tester. If an operation outside the history has already begun, drops the
-    /// result instead: the tester does not see the outside operation, which could have influenced the result.
+    /// Passes an operation's result to the linearizability tester. Drops the result if more operations have begun than
+    /// the history can hold: the tester does not see the extra ones, and they could have influenced the result.
     pub(super) fn end(&mut self, topic: &str, operation: &Operation, offset: u64) {
         if let Some(history) = self.0.get_mut(topic)
             && let Some(Some(thread)) = history.open.remove(operation)
@@ -110,8 +110,8 @@ impl Histories {
                 continue;
             }
             let Some(known) = known(topic) else { continue };
-            // A publish without an answer may still store its record, so the next history includes the publish. A read
-            // without an answer may return an older state, so it is left out.
+            // Carry unanswered publishes over to the next history, because they may still store their records. Leave
+            // out unanswered reads, because they may return a state from before that history begins.
             let may_come = |open: &&Operation| matches!(open, Operation::Publish(_)) && !held(open);
             let open: Vec<Operation> = history.open.keys().filter(may_come).cloned().collect();
             if open.len() > MAX_OPEN_OPERATIONS {

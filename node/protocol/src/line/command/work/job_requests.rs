@@ -45,7 +45,8 @@ const USAGE_CRASHED: LineError = LineError::Usage("CRASHED <queue> [--reported <
 const BAD_NEXT: LineError =
     LineError::Usage("next is the value that the previous answer had under this name");
 
-/// A request about the jobs of a queue. All but the first four need log format 5.
+/// A request about the jobs of a queue. All variants except `Format`, `Leader`, `Worker` and `Workers` need log format
+/// 5.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobRequest {
@@ -68,8 +69,8 @@ pub enum JobRequest {
         queue: String,
         job: JobRef,
     },
-    /// Like `Get`, but omits the fields that a node would have to read from its log. If `job` has a serial, its id can
-    /// be empty.
+    /// Like `Get`, but omits the fields that a node would have to read from its log. `job` needs no id if it gives the
+    /// job's serial number.
     Outline {
         queue: String,
         job: JobRef,
@@ -164,7 +165,7 @@ impl JobFilter {
             .filter(|_| !self.state.is_some_and(JobStatus::has_ended))
     }
 
-    /// Checks the lengths, and the form of `next`.
+    /// Checks that the filter's texts have valid lengths, and that the paging position `next` is well formed.
     pub fn check(&self) -> Result<(), LineError> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
         self.key.as_deref().map_or(Ok(()), check_key)?;
@@ -332,7 +333,7 @@ impl JobRequest {
         ensure(options.given.is_empty(), usage).map(|()| request)
     }
 
-    /// Checks the names and the ranges.
+    /// Checks that the request's names are valid and its values are within their limits.
     pub fn check(&self) -> Result<(), LineError> {
         match self {
             Self::Format | Self::Leader | Self::Unwait { .. } => Ok(()),
@@ -471,7 +472,8 @@ pub enum JobReply {
     Step(Stepped),
     /// `None` if the cluster does not know the job.
     Steps(Option<StepPage>),
-    /// `None` if the cluster does not know the job, or the job has no such join.
+    /// A page of the child jobs that a job waits for. `None` if the cluster does not know the job, or the job has no
+    /// wait of the requested name.
     Children(Option<ChildPage>),
     /// True if the job received the signal. False if the job is unknown to the cluster.
     Signalled(bool),

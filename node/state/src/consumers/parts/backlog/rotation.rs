@@ -74,11 +74,12 @@ impl Lanes {
         }
     }
 
-    /// Records that the lane `id` has delivered a job, and moves the lane back in the delivery order.
+    /// Records that the lane `id` has delivered a job, and schedules its next turn. The higher its weight, the sooner
+    /// that turn comes.
     pub(super) fn advance_lane_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
-        // Advance the virtual clock to the served lane's turn, but not past the earliest turn of the waiting lanes. The
-        // cap is needed because a lane can be served early, ahead of lanes with earlier turns.
+        // Advance the scheduler's virtual clock to this lane's turn. If the lane was served out of order, stop at the
+        // earliest turn that is still waiting.
         let first = self
             .turns
             .next

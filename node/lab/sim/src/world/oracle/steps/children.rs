@@ -1,5 +1,8 @@
-//! Checks three things: children never make `keep_per_key` delete their parent, a join ends with its last child, and a
-//! full disk deletes the results of children only after other results.
+//! Checks three rules about child jobs:
+//!
+//! - Storing children never makes `keep_per_key` delete their parent.
+//! - A parent's wait for its children ends when the last child ends.
+//! - On a full disk, the results of children are deleted only after other results.
 
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ use crate::{
     world::{World, oracle::Oracle},
 };
 
-/// How long a child's result may wait for disk space according to the manual, while other results are deleted.
+/// On a full disk, a child's result may wait this long for other results to be deleted. The manual promises this limit.
 const MAX_RESULT_WAIT: Duration = Duration::from_secs(20);
 
 impl Oracle {
@@ -29,8 +32,9 @@ impl Oracle {
 }
 
 impl StepOracle {
-    /// Checks that the first piece of a join is refused exactly if the parent and the children with the parent's key
-    /// together exceed `keep_per_key`. Storing these children would delete the parent.
+    /// Checks that children are refused exactly when storing them would delete their parent. That happens if the parent
+    /// and the children that share its key exceed `keep_per_key`. Only the first request of a list of children can be
+    /// refused for this reason.
     pub(super) fn check_displacement(
         &self,
         world: &World,
@@ -61,8 +65,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks that a join's end time is not later than the end of its last child. Applies when the parent has just
-    /// passed the join for the first time and all children are done.
+    /// Checks that a parent's wait for its children (a join) has an end time no later than that of the last child.
+    /// Applies when all children are done, and the parent has just continued past this wait for the first time.
     pub(super) fn check_join_time(&self, parent: &Job, name: &str, state: &State) -> Result<(), String> {
         let is_late = || {
             let join = &self.joins[*parent.joins.get(name)?];

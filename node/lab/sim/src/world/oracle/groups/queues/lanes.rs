@@ -17,8 +17,8 @@ pub(super) struct Lanes {
     deferred_until_ms: BTreeMap<String, u64>,
     /// The time and the key of each delivery. The key is `Err` if the log does not show it.
     starts: Vec<(u64, Result<Option<String>, ()>)>,
-    /// The length of `starts` when the group's rate last changed. `settings_since` is its length when any lane setting
-    /// last changed.
+    /// `rate_since` is the index in `starts` of the first delivery since the group's rate changed. `settings_since` is
+    /// the same for the last change of a lane setting.
     rate_since: usize,
     settings_since: usize,
     /// The jobs that are ready to start while their lane has no running job, by offset. Each value is the job's lane,
@@ -77,7 +77,7 @@ impl Lanes {
     }
 
     /// Returns the limit that forbids starting a job in the lane of `key`. `running` contains the keys of the running
-    /// jobs. If `is_wary` is true, uncertain cases count towards the limits too.
+    /// jobs. If `is_wary` is true, a start counts towards a rate limit even if the oracle is unsure that it should.
     pub(super) fn blocking_limit(
         &self,
         group: &GroupPolicy,
@@ -92,8 +92,8 @@ impl Lanes {
         });
         let is_used_up = |rate: Option<Rate>, since: usize, of_lane: bool| {
             rate.is_some_and(|Rate { count, per_ms }| {
-                // With `is_wary`, widen the period by 20 ms. A time slice of an earlier rate can still be in effect,
-                // and no simulated rate has a slice longer than 20 ms.
+                // With `is_wary`, count 20 ms further back. The nodes count starts in time slices, and a slice of an
+                // earlier rate limit can still be in effect. No simulated rate has slices longer than 20 ms.
                 let time_ms = if is_wary { per_ms + 20 } else { per_ms };
                 let starts = self.starts[if is_wary { 0 } else { since }..].iter().rev();
                 let recent = starts.take_while(|(ms, _)| ms + time_ms >= now_ms);
@@ -143,8 +143,10 @@ impl Lanes {
         }
     }
 
-    /// Records a delivery in the lane of `key`. If `in_turn` is true, also checks fairness: returns a job of another
-    /// lane if this lane has had more deliveries than its weight while that job waited.
+    /// Records a delivery in the lane of `key`.
+    ///
+    /// If `in_turn` is true, also checks fairness. Returns the offset of a job in another lane that has waited too
+    /// long: during its wait, this lane got more deliveries than its weight allows.
     pub(super) fn note_start(
         &mut self,
         group: &GroupPolicy,
