@@ -1,4 +1,4 @@
-"""The trials of backups that take minutes. They print what they measure."""
+"""Backup tests that take minutes to run. They print their measurements."""
 
 import json
 import os

@@ -32,7 +32,7 @@ pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
 /// The state that all connections of the client port share.
 pub struct Clients {
-    /// A session without rights, for the counters and the trace.
+    /// A session that belongs to no client and has no rights. Used only to reach the node's counters and trace.
     node: Session,
     pace: Mutex<subscription::pace::Pace>,
     turns: tokio::sync::Semaphore,

@@ -49,7 +49,8 @@ enum SharedConnection {
 }
 
 impl SharedConnection {
-    /// Returns the result for [`NodeConnections::channel`], or `None` if the connection must be opened first.
+    /// Tries to open a channel on this connection. Returns `None` if the caller must connect first. Otherwise returns
+    /// the value that [`NodeConnections::channel`] should return.
     fn channel(&self) -> Option<io::Result<Option<Channel>>> {
         match self {
             Self::Untried => None,

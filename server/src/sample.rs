@@ -29,14 +29,14 @@ const STOCK: &str = "sample.stock";
 /// the sample exists either.
 const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
 const GROUP: &str = "shipping";
-/// Only topics with this description are deleted.
+/// The description of the sample's topics. Removing the sample deletes only topics that have this description.
 const SAMPLE_TOPIC_DESCRIPTION: &str = "sample traffic";
 const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
 /// The number of orders that are published right at the start.
 const EARLY_ORDERS: usize = 30;
-/// The number of stores of the busy customer, who sends `BURST_ORDERS` orders at once every ten seconds. The quiet
-/// customer sends an order every two seconds.
+/// The number of shops that the sample's busy customer orders for. That customer sends `BURST_ORDERS` orders at once
+/// every ten seconds. The quiet customer sends an order every two seconds.
 const STORE_COUNT: usize = 8;
 const BURST_ORDERS: usize = 24;
 const SHIPPING_TIME: Duration = Duration::from_millis(500);
@@ -47,7 +47,7 @@ pub(crate) struct Sample {
     closing: CancellationToken,
     /// Cancelling this token stops the traffic. It is also cancelled if the traffic fails.
     stop: Mutex<Option<CancellationToken>>,
-    /// A lock that is held during a removal, and for as long as the traffic runs.
+    /// A lock that is held while the sample traffic runs, and while the sample is being removed.
     turn: Arc<tokio::sync::Semaphore>,
     is_shipped: Arc<AtomicBool>,
 }

@@ -1,6 +1,8 @@
-//! Keeps one hour of rates and lags, sampled from the leader's status. That status lists only the most recently written
-//! topics, and the groups with the most lag. Also keeps one hour of progress for some groups: those with the worst
-//! problems, the busiest, and those that a user is viewing.
+//! Keeps the last hour of data for the charts.
+//!
+//! Rates and lags are sampled from the leader's status, so they cover only the most recently written topics and the
+//! groups with the most lag. Progress is kept for the groups with the worst problems, the busiest groups, and those
+//! that a user is viewing.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,8 +22,7 @@ use crate::{cluster::Cluster, reports::fetch_report};
 
 const STEP_MS: u64 = 5_000;
 const STEPS_KEPT: u64 = 720;
-/// Maximum number of series of rates and lags. At the limit, the series that have gone longest without appearing in a
-/// status are dropped.
+/// Maximum number of chart series for rates and lags. At the limit, the least recently updated series are dropped.
 const MAX_NAMES: usize = 512;
 /// Maximum number of groups whose progress is kept. At the limit, a new group replaces the least recently updated one.
 const MAX_CHARTED_GROUPS: usize = 256;
@@ -40,7 +41,8 @@ pub(crate) struct Trends(Arc<Mutex<Samples>>);
 #[derive(Default)]
 struct Samples {
     step: u64,
-    /// The step and the value of each sample. For a rate, the value counts messages.
+    /// The samples of each series, as `(number of the sampling interval, value)`. For a rate, the value is a count of
+    /// messages.
     series: BTreeMap<SeriesKey, VecDeque<(u64, u64)>>,
     progress: BTreeMap<SeriesKey, VecDeque<(u64, Figures)>>,
 }

@@ -49,8 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns `wanted` without its new lines, except for the first new line. A line is new if it is not in `drawn`. If
-/// every line is new, returns all of `wanted`.
+/// Returns `wanted`, but with at most one line that is not in `drawn` yet: the first. If the two have no line in
+/// common, returns all of `wanted`.
 fn with_one_new_line(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;

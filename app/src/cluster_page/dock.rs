@@ -5,8 +5,8 @@ use leptos::{html::Div, prelude::*};
 
 use crate::{prefix::prefixed, reactive::memo};
 
-/// Renders the dock, with a link to the page `/<page>`. `part` gets a signal that is true while the dock is near the
-/// viewport.
+/// Embeds the content of the page `/<page>` in the cluster page, with a link to the full page. `part` renders the
+/// content. Its argument is true while the content is near the viewport.
 pub(super) fn dock(page: &'static str, part: fn(Memo<bool>) -> AnyView) -> AnyView {
     let place = NodeRef::<Div>::new();
     let is_near = RwSignal::new(false);
@@ -27,8 +27,8 @@ mod observer {
     use wasm_bindgen::{JsCast, closure::Closure};
     use web_sys::{HtmlElement, IntersectionObserver, IntersectionObserverEntry, IntersectionObserverInit};
 
-    /// A dock counts as near the viewport if it is within this margin. The first dock is farther than this below the
-    /// first screen, so it does not load until the user scrolls.
+    /// An embedded page counts as near the viewport if it is within this margin. The first embedded page starts farther
+    /// down than that, so it does not load until the user scrolls.
     const NEAR_VIEWPORT_MARGIN: &str = "24px";
 
     /// Observes an element's intersection with the viewport until this value is dropped.
@@ -46,7 +46,8 @@ mod observer {
                     .unchecked_into::<IntersectionObserverEntry>()
                     .is_intersecting();
                 if !near {
-                    // The dock keeps its height while it is empty. Setting a custom property cannot fail.
+                    // Keep the container's height while its content is removed. Ignore the result, because setting a
+                    // custom CSS property cannot fail.
                     let _ = place
                         .style()
                         .set_property("--dock", &format!("{}px", place.offset_height()));

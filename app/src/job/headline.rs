@@ -101,9 +101,9 @@ pub(super) fn job_headline(
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // A job can have its own attempt limit, which is stored in the job's message. Hide the limit in two cases where
-    // that message can be unavailable: the user has the role `look` (the job id is then empty), or the job is done and
-    // its message may have been deleted.
+    // Hide the attempt limit if it might be wrong. A job's message can override the queue's limit, and that message is
+    // not always available. A user with the read-only role `look` cannot see it (the job id is then empty), and a done
+    // job's message may be deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
@@ -308,8 +308,8 @@ fn sleeping_headline(job: &JobRecord, clock: Clock) -> HeadlineParts {
         let end = job.due_ms.map_or("has no timeout".to_owned(), |ms| {
             format!("times out {}", clock.until(ms))
         });
-        // For the role `look`, the answer omits both the job's id and the signal's name. So an empty id means that
-        // there is no name to show.
+        // A user with the read-only role `look` gets neither the job's id nor the signal's name. So an empty id means
+        // that there is no name to show.
         let (verb, name) = if job.id.is_empty() {
             ("waits for a signal", String::new())
         } else {

@@ -1,4 +1,4 @@
-//! Writes the diagram as a file: a standalone SVG image, or a log for the visualiser `ShiViz`. Pure.
+//! Exports the diagram as a standalone SVG image, or as a log for the visualiser `ShiViz`. Does no I/O.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use super::{
     trace::Trace,
 };
 
-/// The width of the lanes' names in the image, in pixels.
+/// The width of the image's column of row labels, in pixels.
 const LANE_NAMES_WIDTH_PX: i64 = 104;
 /// The header of a `ShiViz` log. The first line is the regular expression that parses an event. The second line is the
 /// separator between executions, and is empty.

@@ -1,4 +1,4 @@
-//! The SVG paths of event marks and arrows. The marks on the lanes differ in shape, fill or label, so that readers can
+//! The SVG paths of the diagram's event marks and arrows. The marks differ in shape, fill or label, so that readers can
 //! tell them apart without colour.
 
 use std::fmt;
@@ -101,7 +101,7 @@ impl Mark {
     }
 }
 
-/// The gap between each end of an arrow and the middle of the lane, in pixels.
+/// The gap between each end of an arrow and the centre line of its node's row, in pixels.
 const CLEARANCE: f64 = 5.0;
 const HEAD_LENGTH: f64 = 5.5;
 const HEAD_HALF_WIDTH: f64 = 2.3;

@@ -17,7 +17,7 @@ REPLAY_SLOWNESS = (1, 2, 2, 2, 4, 8)
 
 @dataclass(frozen=True)
 class Example:
-    """A script whose last call shows `difference`."""
+    """A script that reproduces a difference between the servers. The difference appears in its last call."""
 
     script: Script
     difference: Difference
@@ -45,8 +45,8 @@ def by_kind(results: list[Result]) -> dict[str, list[Example]]:
 
 
 async def lasts(script: Script, ports: Ports) -> bool:
-    """Whether the servers still differ in every replay of the script, run alone at each factor in
-    `REPLAY_SLOWNESS`.
+    """Returns whether the servers differ in every replay of the script. The script is replayed on its own, once for
+    each factor in `REPLAY_SLOWNESS`.
     """
     for slowness in REPLAY_SLOWNESS:
         if not (await Player(script, ports, slowness).play()).differences:

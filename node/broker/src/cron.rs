@@ -165,9 +165,8 @@ impl Cron {
         }
     }
 
-    /// Corrects the time of a planned run after the time zone's rules have changed. `second` is the time that was
-    /// planned under different rules. Returns the run that is nearest to `second` under this node's rules, ignoring
-    /// runs at or before `past`.
+    /// Corrects a run that was planned with other time zone rules than this node has. Returns the run time that is
+    /// nearest to the planned time, `second`. Only times after `past` count.
     pub(crate) fn nearest_run(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(MAX_ZONE_SHIFT_SECONDS));

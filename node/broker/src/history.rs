@@ -131,16 +131,18 @@ impl Histories {
         format!("{name} has committed log entry {index}, which this node lacks")
     }
 
-    /// Returns whether this node is allowed to become the leader. It must have all committed entries, and must not be
-    /// outvoted in a conflict between logs.
+    /// Returns whether this node is allowed to become the leader. It must have all committed entries, and its log must
+    /// not conflict with that of the majority.
     pub(crate) fn may_lead(&self) -> bool {
         let conclusion = self.conclusion.read();
         !conclusion.as_ref().is_some_and(ConflictOutcome::is_outvoted) && self.missing().is_none()
     }
 
-    /// Returns whether to deny the vote to a candidate whose log ends at `last`. The vote is denied if the candidate
-    /// lacks an entry known to be committed. It is also denied if this node has lost entries that it had acknowledged,
-    /// unless the candidate's log reaches the highest log id that a lost entry could have had.
+    /// Returns whether to deny the vote to a candidate whose log ends at `last`. There are two reasons:
+    ///
+    /// - The candidate lacks an entry that is known to be committed.
+    /// - This node has lost entries that it had acknowledged, and the candidate's log might end before the last of
+    ///   them.
     pub(crate) fn should_deny_vote(&self, last: Option<LogId>) -> bool {
         self.known_committed().map(|(entry, _)| entry) > last || self.log.lost_entries_bound().is_above(last)
     }
@@ -201,7 +203,8 @@ impl PeerCheck for Histories {
         let mut presence = link.presence();
         let mut compared = self.compared.subscribe();
         loop {
-            // Mark both channels as seen before the check, so that no later change is missed.
+            // Mark the current values of both watch channels as seen before the check, so that any later change wakes
+            // this task.
             let is_refused = *presence.borrow_and_update() == PeerProcessState::Refused;
             compared.mark_unchanged();
             if let Some(decided) = self.send_permission(link, peer) {
@@ -221,10 +224,11 @@ impl PeerCheck for Histories {
 
     /// Returns why this node must not exchange Raft messages with `peer`, or `None` if it can.
     ///
-    /// If the majority has a different committed log than this node, this node refuses all peers. Otherwise it refuses
-    /// only the peers whose logs differ from its own. So while neither side of a conflict has a majority, both sides
-    /// still exchange messages with the members whose logs contradict neither side. The side that those members follow
-    /// wins the conflict.
+    /// A node whose committed log conflicts with the majority's refuses all peers. Any other node refuses only the
+    /// peers whose logs conflict with its own.
+    ///
+    /// So while neither of two conflicting logs has a majority, both sides can still reach the undecided members, whose
+    /// logs fit both. The side that those members follow wins.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()

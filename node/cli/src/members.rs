@@ -28,7 +28,7 @@ use crate::{
     runtime,
 };
 
-/// Timeout for the nodes' answers to a request for the list.
+/// How long to wait for the nodes to return the list of members.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Args)]

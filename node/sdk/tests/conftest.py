@@ -77,7 +77,9 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 @pytest.fixture
 def new_queue(shared_node: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """An unused queue name on a node that tests share. `QUEUE` is set to the name, and `WIBER_ADDR` to the node."""
+    """Yields an unused queue name, on a node that all tests share. Sets the environment variables `QUEUE` to that
+    name and `WIBER_ADDR` to the node's address.
+    """
     monkeypatch.setenv("WIBER_ADDR", shared_node.addresses)
     monkeypatch.setenv("QUEUE", name := f"q{os.urandom(6).hex()}")
     yield name

@@ -39,8 +39,8 @@ def secure(fleet: Fleet) -> dict[str, object]:
 
 
 def admit_new_cluster(fleet: Fleet) -> None:
-    """Performs the manual steps that the writer and the relay require before they accept a new cluster: moves the
-    writer's folder aside, and resumes the outbox.
+    """Performs an operator's steps after the cluster was replaced by a new one. Moves the backup writer's folder
+    aside, and resumes the outbox. Until then, the backup writer and the outbox relay refuse the new cluster.
     """
     wait_for("the advice", lambda: "another place" in "".join(fleet.programs["writer"].said("wiber:")))
     (fleet.folder / "place").rename(fleet.folder / os.urandom(4).hex())

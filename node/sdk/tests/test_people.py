@@ -1,4 +1,4 @@
-"""Python, TypeScript and the `wiber` command agree on tokens and on the names of conversations."""
+"""Tests that Python, TypeScript and the `wiber` command agree on tokens and on the names of conversations."""
 
 import base64
 import hmac

@@ -53,8 +53,8 @@ const PENDING_PAGES: usize = 2;
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
 
-/// A batch's place in its submission, as `(index of its first record, number of its messages)`. The responder answers
-/// the `BATCH` line when it reaches that index.
+/// Locates a `BATCH` among records that were submitted together: `(index of its first record, number of its messages)`.
+/// The reply to the `BATCH` line is sent when the replies reach that index.
 pub(super) type BatchStart = (usize, u64);
 
 /// What the responder has to answer next.
@@ -64,8 +64,8 @@ pub(super) enum PendingReply {
     Publish(Submitted, Vec<BatchStart>),
     /// The text of a valid command that does not use the connection's writer. The responder runs this command.
     Command(Box<[u8]>),
-    /// A pull that the reader has already submitted, directly after a worker's acknowledgement. The number is the
-    /// pull's maximum wait in milliseconds.
+    /// A pull that directly followed a worker's acknowledgement, and was started as soon as it was read from the
+    /// socket. The number is the pull's maximum wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
@@ -78,7 +78,7 @@ pub(super) enum PendingReply {
     Stop(Box<(Key, Option<String>, bool)>),
     Revoke(Vec<ConnectionName>),
     Quit,
-    /// The client asks for channels, so the connection carries no further lines.
+    /// The client asks to multiplex several channels over this connection, so no further command lines follow.
     Channels(Input),
 }
 
@@ -161,8 +161,8 @@ struct Responder<'a> {
     has_member_changes: bool,
     /// Whether the connection has ever joined a group.
     is_member: bool,
-    /// Whether the responder should yield before it flushes, so that a member's next job can join the same write. See
-    /// [`Self::yield_to_combine_writes`].
+    /// Whether to let other tasks run before the next flush, so that a worker's next job can go out in the same socket
+    /// write. See [`Self::yield_to_combine_writes`].
     awaits_half: bool,
     pages: Pages,
     subscriptions: BTreeMap<(String, RecordFormat), Subscribed>,
@@ -382,8 +382,8 @@ impl Responder<'_> {
         }
     }
 
-    /// Yields, so that the answer to a member's acknowledgement and the member's next job go out in one write. Both result
-    /// from one commit, but different tasks produce them.
+    /// Lets other tasks run before a flush, so that one socket write can carry both the reply to a worker's
+    /// acknowledgement and the worker's next job. One commit causes both, but different tasks produce them.
     async fn yield_to_combine_writes(&mut self) {
         if std::mem::take(&mut self.awaits_half) {
             tokio::task::yield_now().await;

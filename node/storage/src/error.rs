@@ -55,7 +55,7 @@ pub enum OpenError {
     },
 }
 
-/// The first damage in the segments of a log that is not open.
+/// Describes the first damage that was found in the segment files of a closed log.
 #[derive(Clone, Debug)]
 pub struct Damage {
     /// The missing entries, to be filled in from another copy of the log. `None` if the files do not show which entries
@@ -65,7 +65,8 @@ pub struct Damage {
     pub committed: Option<(u64, u64)>,
     /// The entries that [`Damage::cut`] deletes.
     pub lost: LostTail,
-    /// `(base index, valid length)` of the last segment that [`Damage::cut`] keeps. `None` if the cut keeps no entry.
+    /// Where the log would end after [`Damage::cut`], as `(base index, valid length)` of the last segment. `None` if no
+    /// entry would remain.
     pub(crate) kept: Option<(u64, u64)>,
 }
 
@@ -90,8 +91,8 @@ pub(crate) fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenErr
 }
 
 impl HeaderError {
-    /// If the header is torn (damaged or incomplete), returns the mismatch. If the header is intact but has another
-    /// version or stamp, returns an `OpenError`, because this log cannot use `file`.
+    /// Separates recoverable errors from fatal ones. Returns the mismatch for a damaged or incomplete header. Returns
+    /// an `OpenError` for an intact header that has another version, or belongs to another cluster or group.
     pub(crate) fn into_torn(self, file: &Path, expected: Stamp) -> Result<Mismatch, OpenError> {
         match self {
             Self::Torn(mismatch) => Ok(mismatch),

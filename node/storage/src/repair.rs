@@ -98,8 +98,8 @@ struct ExistingLogRepair<'a> {
 
 impl ExistingLogRepair<'_> {
     fn run(&self, mut found: ExistingLog) -> Result<OpenedLog, Failure> {
-        // Save the `LostTail` before removing the invalid frames. In the opposite order, a crash between the two steps
-        // would leave no evidence of the loss.
+        // First record on disk that the end of the log was lost (`LostTail`), and only then remove the invalid frames.
+        // In the opposite order, a crash between the two steps would leave no evidence of the loss.
         Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
         let committed = self.committed_slots(&mut found)?;

@@ -1,5 +1,5 @@
-//! Asks a node on another machine whether it has users but no TLS. In that case, the password must be sent unencrypted.
-//! Each question uses its own connection.
+//! Finds out whether the password must be sent unencrypted to a node on another machine. That is the case if the node
+//! has users but no TLS. Each probe of the node uses its own connection.
 
 use std::{io, sync::Once};
 

@@ -83,7 +83,7 @@ pub struct IncompletePeriod {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MarkKind {
-    /// The recorder was full and dropped this period, which ends at the first frame.
+    /// The start of the recording was dropped to save memory. The period ends at the first remaining frame.
     Shortened,
     /// A part of the trace events is missing.
     Thinned,

@@ -13,7 +13,7 @@ const FIRST_CLOSE_CODE: u16 = 3000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub code: u16,
-    /// `None` for an ordinary event, which the metrics do not count.
+    /// The cause under which the metrics count this refusal. `None` for a routine refusal, which is not counted.
     pub cause: Option<Cause>,
     /// At most 123 bytes if it closes the socket (RFC 6455, section 5.5).
     pub text: Cow<'static, str>,
@@ -129,8 +129,8 @@ impl Refusal {
         matches!(self.code, 100 | 111)
     }
 
-    /// Turns a code that would close the socket into an error for one subscription. The socket stays open, because only
-    /// that subscription's token is wrong.
+    /// Makes this refusal affect only one subscription, instead of closing the whole socket. Used when only that
+    /// subscription's token is wrong.
     pub(super) fn for_subscription(mut self) -> Self {
         if self.closes_socket() {
             self.code = Self::DENIED.code;
@@ -152,7 +152,7 @@ impl Refusal {
 /// Why the gateway ends a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UnsubscribeReason {
-    /// The user may no longer subscribe.
+    /// The user has lost the permission to subscribe.
     Denied,
     /// The client must subscribe again. The answer to that command tells the client whether it has missed records.
     Resubscribe,

@@ -149,7 +149,8 @@ enum Action {
 
 #[derive(JsonSchema)]
 struct Matching {
-    /// `run` is for retrying jobs and `redrive` for dead ones. `cancel` also drops dead ones. `count` changes nothing.
+    /// What to do with the jobs. `run` starts retrying jobs now. `redrive` runs dead jobs again. `cancel` cancels jobs,
+    /// and drops dead ones. `count` only counts them.
     action: Action,
     /// `waiting`, `running`, `retrying` or `dead`.
     state: JobState,
@@ -232,9 +233,10 @@ async fn handle(
     Ok(Json(handled))
 }
 
-/// Redrives the dead letters at the sorted `offsets`. Skips stale letters, which come from a deleted topic of the same
-/// name, because a node refuses the whole request if it contains a stale letter. Stale letters have the lowest offsets,
-/// so a binary search finds where they end.
+/// Redrives the dead letters at the sorted `offsets`, except those left over from a deleted topic of the same name.
+///
+/// A node refuses the whole request if it contains such a leftover. The leftovers have the lowest offsets, so a binary
+/// search finds where they end.
 async fn redrive_current(group: &Group, offsets: &[u64]) -> Result<Settled, WorkError> {
     let (mut total, mut open, mut first) = (Settled::default(), 0..offsets.len(), 0);
     while !open.is_empty() && !total.is_full {
@@ -295,7 +297,7 @@ async fn pause(
 
 #[derive(JsonSchema)]
 struct Dismiss {
-    /// The harms to dismiss, separated by commas, such as `lost,dead`. If none is given, all harms are shown again.
+    /// The warnings to hide, separated by commas, such as `lost,dead`. If none is given, all warnings are shown again.
     harms: Option<String>,
 }
 

@@ -30,11 +30,11 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct StretchQuery {
-    /// The start of the stretch by the gateway's clock, in milliseconds since the Unix epoch.
+    /// The start of the period to save, by the gateway's clock, in milliseconds since the Unix epoch.
     from_ms: Option<u64>,
-    /// The end of the stretch, inclusive. The default is now.
+    /// The end of the period to save, inclusive. The default is now.
     to_ms: Option<u64>,
-    /// The greatest length of the stretch, counted back from its end.
+    /// The maximum length of the period to save, in seconds, counted back from its end.
     #[schemars(range(min = 1, max = 600))]
     seconds: Option<u64>,
 }

@@ -1,8 +1,8 @@
 //! Accepts HTTP connections and serves requests on them.
 //!
-//! A client must send a request's head within a time limit, so that slow clients cannot occupy all connections (slowloris).
-//! Connections from other machines that have not sent a valid token yet get at most half of the limit. [`crate::connections`]
-//! has the other limits.
+//! A client must send a request's head within a time limit, so that slow clients cannot occupy all connections
+//! (slowloris). Unauthenticated clients on other machines can occupy at most half of the connections.
+//! [`crate::connections`] has the other limits.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -135,8 +135,8 @@ pub(crate) async fn serve(
                 if let Err(error) = ended {
                     tracing::debug!(%error, %peer, "connection closed with an error");
                 }
-                // Do not finish yet. After an upgrade, the WebSocket continues in another task, so this task must live
-                // until the connection closes.
+                // Keep this task alive until the connection closes, because it still watches the connection. HTTP
+                // serving has ended here, but a WebSocket may continue in another task.
                 std::future::pending::<()>().await;
             };
             tokio::select! {

@@ -100,13 +100,15 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Moves only this route into another section. Its tag and its server function stay.
+    /// Lists only this route in another section of the API reference. Does not change its OpenAPI tag or its server
+    /// function.
     pub(crate) fn listed_under(mut self, section: Section) -> Self {
         self.last().section = section;
         self
     }
 
-    /// Lists this route in the section "Other ways". The reference points readers to the request `usual` instead.
+    /// Lists this route in the API reference's section "Other ways". `usual` is the request that the reference
+    /// recommends instead.
     pub(crate) fn other_way_of(mut self, usual: &'static str) -> Self {
         self.last().usual = Some(usual);
         self.listed_under(Section::Other)
@@ -153,7 +155,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     }
 }
 
-/// A handler that can be described.
+/// A route handler for which an OpenAPI description can be generated.
 pub(crate) trait Endpoint<T, A, S>: Handler<T, S> + Signature<A> {}
 
 impl<H: Handler<T, S> + Signature<A>, T, A, S> Endpoint<T, A, S> for H {}

@@ -43,8 +43,8 @@ impl TokenCommand {
                 .replace_token
                 .as_ref()
                 .is_some_and(|name| name == "all" || name == role.name());
-            // Replace the token file only if it exists. A missing file then fails the read below. Otherwise a wrong
-            // `--data-root` would create a new file and report success, while the real token stayed valid.
+            // Never create a missing token file; let the read below fail instead. With a wrong `--data-root`, creating
+            // it would report success while the real token stayed valid.
             if replaces && file.exists() {
                 file.write_new()?;
             }

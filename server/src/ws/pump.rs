@@ -42,8 +42,8 @@ const BATCH_BYTES: usize = 32 << 10;
 /// The receiver of a client's messages on a socket.
 pub(super) struct Input {
     pub commands: mpsc::Sender<Vec<u8>>,
-    /// Returns whether the client could still be working on a record that was delivered up to the given time. Timeouts
-    /// do not apply to such a busy worker, because it might not read its socket while it works.
+    /// Returns whether the client could still be working on a record that it received at or before the given time. A
+    /// busy worker might not read its socket, so it must not be timed out.
     pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
@@ -65,8 +65,8 @@ impl Pump {
     pub(super) async fn run(&mut self, frames: BoxStream<'static, Message>) {
         let mut frames = frames.fuse();
         let closed = self.run_until_closed(&mut frames).await;
-        // A worker may close its socket right after sending its last commands. Let these commands finish: drop the
-        // input, and wait for the stream of frames, which ends when they are done.
+        // A worker may close its socket right after sending its last commands, and these must still finish. So drop the
+        // input, and wait for `frames` to end, which happens when the commands are done.
         if self.input.take().is_some() && !self.revoked.is_cancelled() {
             if self.closing.is_cancelled() {
                 let confirmed = frames.by_ref().map(|frame| queue(frame, &mut self.socket));
@@ -154,8 +154,8 @@ impl Pump {
         }
     }
 
-    /// Returns the time at which a silent browser counts as disconnected. Reading from the socket also counts as a sign
-    /// of life, because a slow reader receives its pings late and cannot answer them in time.
+    /// Returns the time at which a silent browser counts as disconnected. A browser that reads from its socket counts
+    /// as alive even without answering pings, because a slow reader receives its pings late.
     fn idle_deadline(&self) -> Instant {
         let resumed_at = self.socket.connection.resumed_at().unwrap_or(self.last_received);
         self.last_received.max(resumed_at) + self.ping_interval * MAX_IDLE_PINGS
@@ -194,11 +194,12 @@ pub(crate) fn round_deadline(due: Instant) -> Instant {
 /// What [`Socket::receive`] returns.
 type Incoming = Option<Result<Received, Violation>>;
 
-/// Sends the frames that are ready, and receives a frame if `listens` is true. Returns:
+/// Sends the frames that are ready. If `listens` is true, also tries to receive a frame. Returns:
 ///
 /// - `Ready(Some(_))` with the result of receiving.
-/// - `Ready(None)` if frames remain unsent, or the stream of frames has ended.
-/// - `Pending` otherwise, even if frames were sent. This saves the pump from polling all its futures a second time.
+/// - `Ready(None)` if some frames could not be sent yet, or if `frames` has ended.
+/// - `Pending` otherwise, even if frames were sent. Returning `Ready` then would make the caller poll all its futures
+///   again for nothing.
 fn poll_traffic(
     socket: &mut Socket,
     frames: &mut Fuse<BoxStream<'static, Message>>,

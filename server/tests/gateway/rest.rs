@@ -1,4 +1,5 @@
-//! Tests the exact answers of the older HTTP routes and of the page's server functions. Existing scripts rely on them.
+//! Tests the exact answers of the older HTTP routes, and of the server functions that the web page calls. Existing
+//! scripts rely on these answers.
 
 use serde_json::{Value, json};
 

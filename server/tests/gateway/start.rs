@@ -46,8 +46,8 @@ fn a_port_in_use_is_reported() {
 #[test]
 fn the_variable_that_allows_faults_accepts_any_boolean() {
     let home = TestGateway::without_gateway(1);
-    // The gateway checks the variable before it reads this file. So the missing file is reported only if the variable
-    // is valid.
+    // Delete the configuration file, so that every start fails. The gateway checks `WIBER_ALLOW_FAULTS` first, so an
+    // error about the missing file proves that the value was accepted.
     let path = home.path("cluster.yaml");
     fs::remove_file(&path).unwrap();
     for word in ["1", "true", "0", ""] {

@@ -29,7 +29,7 @@ fn name_of(job: &JobRecord) -> String {
 
 /// Loads one page of jobs. If a long search returns no match yet, automatically requests the next part of the search.
 fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
-    // The current search, and the cursor that it has reached without finding a match.
+    // `(search, cursor)`: how far the current search has got without finding a match.
     let passed = RwSignal::new(None::<(super::Address, String)>);
     let is_costly = memo(move || board.is_expensive_to_load());
     let [repeated, once] =

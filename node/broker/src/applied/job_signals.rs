@@ -16,9 +16,9 @@ pub(crate) struct JobSignals(Mutex<RegisteredWaits>);
 
 #[derive(Default)]
 struct RegisteredWaits {
-    /// The registered waits, as `(signal, listener number, tag)`.
+    /// Who waits for which signal, as `(signal, listener number, id of the wait)`.
     sleeping: BTreeSet<(WakeupHash, u64, u64)>,
-    /// For each listener number: the tags of the woken waits, and the handle that wakes the listener's task.
+    /// Maps a listener's number to `(tags of its waits that were signalled, handle that wakes its task)`.
     listeners: BTreeMap<u64, (BTreeSet<u64>, Arc<Notify>)>,
     last_number: u64,
 }
@@ -79,8 +79,10 @@ impl JobSignals {
 }
 
 impl Listener {
-    /// Registers the wait `tag` for `signal`. The caller must check the job and make this call without releasing the
-    /// state's lock in between. Otherwise the signal could fire before the wait is registered, and be missed.
+    /// Starts waiting for `signal`. `tag` is the caller's id for this wait.
+    ///
+    /// Hold the state's lock from checking the job until this call returns. Otherwise the signal could fire in between,
+    /// and be missed.
     pub(crate) fn register_wait(&self, tag: u64, signal: WakeupHash) {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }
@@ -101,7 +103,7 @@ impl Listener {
         wake(&mut self.signals.0.lock().listeners, self.number, tag);
     }
 
-    /// Returns the tag of a wait that was woken.
+    /// Removes and returns the id (`tag`) of one wait whose signal has fired.
     pub(crate) fn take_woken_tag(&self) -> Option<u64> {
         self.signals
             .0
@@ -112,7 +114,8 @@ impl Listener {
             .pop_first()
     }
 
-    /// Waits until at least one wait has been woken, so that [`Self::take_woken_tag`] returns its tag.
+    /// Returns once this listener has been signalled about a job. [`Self::take_woken_tag`] then tells which of the
+    /// listener's waits the signal is for.
     pub(crate) async fn woken(&self) {
         while self.signals.0.lock().listeners[&self.number].0.is_empty() {
             self.woken.notified().await;

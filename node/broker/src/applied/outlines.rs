@@ -1,5 +1,5 @@
-//! Caches log entries and chunks. Workers often pull a backlog one job at a time. Without the cache, each pull would
-//! reread the job's whole entry or chunk from the disk.
+//! Caches log entries, and the chunks into which log cleaning copies records. Workers often pull a backlog one job at a
+//! time. Without the cache, each pull would reread the job's whole entry or chunk from the disk.
 //!
 //! An entry is cached if a reader has used only part of it, because the next key or job is often in the same entry. An
 //! entry with many topics is also cached, because readers of the other topics will need it. The positions of an entry's
@@ -37,8 +37,8 @@ pub(crate) struct EntryCache {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
-    /// Finds a cached entry by its first offset. The key is `(topic, log index of the topic's creation, first offset)`.
-    /// The value is the log index of an entry that is cached whole in `records`.
+    /// Maps `(topic, log index of the topic's creation, an entry's first offset)` to that entry's log index. Covers
+    /// only entries that are cached whole in `records`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
     directories: Cache<u64, TopicDirectory>,
     turns: [Semaphore; 64],

@@ -13,19 +13,20 @@ const MAX_PARTS: usize = 16;
 /// Selects the names that a pattern applies to, such as topic names or the keys of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// The conversations of a person. Keep this variant first, so that it sorts first in `Patterns::roots`. The code
-    /// checks only the first item of that map to see whether any reader watches conversations.
+    /// The conversations of a person.
+    ///
+    /// Keep this variant first. To see whether any reader watches conversations, the code looks only at the first item
+    /// of the sorted map `Patterns::roots`.
     Person(Arc<str>),
     Topics,
     /// The subjects of a stream.
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. In this scope, a reader's `ReaderWaker` holds the matching record's offset instead of a log
-    /// index.
+    /// The keys of a topic. For these readers, `ReaderWaker` holds the matching record's offset instead of a log index.
     ///
-    /// Keep this variant last, so that it sorts last in `Patterns::roots`. The code checks only the last item of that
-    /// map to see whether any reader follows keys.
+    /// Keep this variant last. To see whether any reader follows keys, the code looks only at the last item of the
+    /// sorted map `Patterns::roots`.
     Keys(Arc<str>),
 }
 

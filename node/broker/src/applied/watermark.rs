@@ -63,8 +63,9 @@ impl Watermarks {
         }
     }
 
-    /// Wakes the readers whose patterns match the entry `log_index`. Topic patterns are matched against `grown`, the
-    /// topics that received new records. Other patterns are matched against the entry's `records`.
+    /// Wakes the readers whose patterns match something in the log entry `log_index`. A pattern of topics is compared
+    /// with `grown`, the topics that received new records. A pattern of NATS subjects is compared with the entry's
+    /// `records`.
     pub(crate) fn notify_patterns<'a>(
         &self,
         log_index: u64,
@@ -182,9 +183,11 @@ impl Watermarks {
             .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
     }
 
-    /// Like [`Self::watch_applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or
-    /// work is waiting (a dead letter, a leader task or a push consumer). Background tasks use this receiver because
-    /// waking them for every entry would slow each commit.
+    /// Like [`Self::watch_applied`], but for background tasks, because waking those for every entry would slow each
+    /// commit.
+    ///
+    /// Notifies only if an entry has changed a stream or NATS consumer, or if work is waiting: a dead letter, a task
+    /// for the leader, or a push consumer.
     pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
         self.background_work.subscribe()
     }

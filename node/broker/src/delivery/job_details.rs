@@ -189,7 +189,7 @@ impl Replica {
 
     async fn load_delayed(&self, origins: Vec<Origin>) -> Result<BTreeMap<Origin, Record>, FetchError> {
         let mut records = origins.is_empty().then(Vec::new);
-        // Retry if cleaning has moved the records between the look-up and the read.
+        // Retry if log cleaning has moved the records between looking up their positions and reading them.
         while records.is_none() {
             let (first_index, origins) = (
                 self.await_complete_state().await?.index.first_index(),
@@ -259,9 +259,9 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // Infer the failure reason if it is missing. The reason normally comes from the dead letter. But this job's
-            // full error is stored in a separate record (a note), so the dead letter was not read. A note is stored
-            // only when a worker answers, so the reason must be `nack` or `reject`.
+            // Infer the failure reason if it is missing. It normally comes from the dead letter, which was not read
+            // because the job's full error has a record of its own. That record exists only if a worker answered, so
+            // the reason is `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {
@@ -278,8 +278,8 @@ impl LoadedJob {
         match (&self.result, self.view.result) {
             _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
-            // A job without an end time is known only from its group's state. That state does not track results, so
-            // report that the result was not recorded.
+            // A job without an end time has no stored details. Only its group's state knows it, and that state does not
+            // track results. So report that the result was not recorded.
             (None, StoredResult::None) if self.view.details.ended_ms.is_none() => {
                 Some(RESULT_UNRECORDED_TEXT)
             }

@@ -66,11 +66,11 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns how many bytes the log's reserve would have to lend if snapshots grew to `size_bytes`, as `(bytes for
-    /// the next snapshot, additional bytes for later snapshots)`.
+    /// Returns how much of the log's reserved disk space would be needed if snapshots grew to `size_bytes`, as `(bytes
+    /// for the next snapshot, additional bytes for later snapshots)`.
     ///
-    /// Each snapshot is written before its predecessor is deleted. So for later snapshots, the disk must hold two
-    /// snapshots of the new size.
+    /// Later snapshots need more, because each is written before its predecessor is deleted. The disk must then hold
+    /// two snapshots of the new size.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);

@@ -83,7 +83,7 @@ pub(crate) async fn stream_backup(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    // The log has all entries after the snapshot. The guard `running` keeps them from being deleted during this backup.
+    // The backup needs all log entries after the snapshot. The guard `running` keeps them from being deleted meanwhile.
     let prepared = runtime::blocking(move || begin(&replica, cluster_id)).await;
     let ((first, last), mut encoder, begin) = prepared.flatten()?;
     Ok(try_stream! {
@@ -109,9 +109,9 @@ pub(crate) async fn stream_backup(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Read the snapshot first (above), and only then choose the last index. Records from before the snapshot exist only
-    // in chunks: later entries that hold the copies made by cleaning. In the other order, a newer snapshot could be
-    // written in between, and the backup could end before the chunks that this snapshot needs.
+    // Choose the backup's last index only after reading the snapshot. A snapshot needs the log entries into which log
+    // cleaning has copied the older records. In the other order, a newer snapshot could be written in between, and the
+    // backup could end before the entries that it needs.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
@@ -150,8 +150,8 @@ pub(crate) async fn read_backup_piece(
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
     );
-    // An unconfirmed read index is an error only if there are no new entries. Entries that this node has applied are
-    // committed, so they are safe to send without the confirmation.
+    // If there are new entries, send them even if no majority has confirmed that this node is up to date. They are
+    // applied, and therefore committed. Only the answer "nothing new" needs that confirmation.
     let is_confirmed = confirmed.is_ok();
     if last <= after {
         confirmed?;

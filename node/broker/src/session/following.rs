@@ -74,8 +74,8 @@ impl Session {
         })
     }
 
-    /// Subscribes to the new records of one topic, even if this node is behind. Use this for clients that cannot handle
-    /// a refusal. If the node is behind, the client can also receive older records.
+    /// Subscribes to the new records of one topic, even if this node lags behind the cluster. The client may then also
+    /// receive some older records. Use this for clients that cannot handle a refused subscription.
     pub async fn follow_even_if_behind(&self, topic: &str) -> Result<AuthorizedSubscription, ReadError> {
         self.rights.check_read(topic)?;
         self.await_start().await;
@@ -127,9 +127,10 @@ impl AuthorizedSubscription {
         }
     }
 
-    /// Waits until the memory budget for output has space, and returns the next page of lines. Returns `None` when no
-    /// records are left for now. A subscription that begins with a table of current values also returns `None` once, at
-    /// the end of that table.
+    /// Returns the next page of lines, after waiting for space in the output's memory budget. Returns `None` when no
+    /// records are left for now.
+    ///
+    /// If the subscription first sends the current value of each key, one `None` also marks the end of those values.
     pub async fn page(
         &mut self,
         renderer: &Renderer,

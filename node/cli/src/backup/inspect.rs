@@ -28,8 +28,8 @@ pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Reads the catalog, and makes sure that each restorable range begins with a complete base (full backup) and ends with
-/// an intact piece (file of log entries).
+/// Reads the catalog of backup files. Makes sure that each restorable range begins with a complete full backup, and
+/// ends with an intact file of log entries.
 fn read_checked_catalog(store: &Store) -> anyhow::Result<Catalog> {
     let (mut catalog, mut checked) = (Catalog::read_existing(store)?, 0);
     while let Some(range) = catalog.ranges().get(checked) {

@@ -52,7 +52,8 @@ impl WaitOptions {
     }
 }
 
-/// Waits for all jobs, and fails unless all are done. Returns whether all results were kept.
+/// Waits for the jobs to end, and prints their results. Fails unless every job succeeded. Returns false if a result was
+/// not kept.
 pub(super) async fn print_results(
     queue: &QueueName,
     jobs: &[JobHandle],

@@ -1,5 +1,5 @@
-//! Keeps a command from using nodes of another cluster. This is for the commands that bypass the client library.
-//! [`Census`] counts the cluster ids that the nodes report, and decides which cluster is the command's own.
+//! Keeps a command from using nodes of another cluster. Only commands that bypass the client library need this.
+//! [`Census`] counts the cluster ids that the nodes report, and decides which cluster the command is meant for.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,8 @@ use crate::runtime;
 
 /// A node that has not named its cluster within this time is not used.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a census waits for the other nodes' answers while those answers could still change its result.
+/// When the nodes are polled for their cluster ids, how long to wait for further answers that could still change the
+/// result.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes that are read from an answer to `NODES`.
 const MAX_LINE_BYTES: u64 = 1 << 20;
@@ -54,7 +55,8 @@ pub(crate) enum NodeError {
 #[derive(Clone, Debug)]
 pub(crate) struct OwnCluster {
     nodes: Arc<[NodeSpec]>,
-    /// The first census that chose a cluster. The command keeps this choice until it ends.
+    /// Which cluster the nodes belong to, from the first poll of the nodes that gave a clear result. The command keeps
+    /// this result until it ends.
     census: Arc<OnceCell<Census>>,
 }
 

@@ -93,7 +93,7 @@ impl PubOptions {
         self.file.as_deref().filter(|path| *path != Path::new("-"))
     }
 
-    /// Returns the message on the command line.
+    /// Returns the message text that was given as command-line arguments, if any.
     fn text(&self) -> Option<String> {
         (!self.message.is_empty() && self.message != ["-"]).then(|| self.message.join(" "))
     }

@@ -110,9 +110,9 @@ impl Lease {
         while age > patience {
             let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
-                // The process may have frozen again before it read this answer, so repeat the check with the answer's
-                // age. Double `patience` each time. Otherwise a cluster that always answers slowly would keep the work
-                // from ever starting.
+                // The process may have been frozen before it read this answer, so the answer can be stale too. Check
+                // its age in the same way. Double the accepted age each time, or the work would never start on a
+                // cluster that always answers slowly.
                 Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),
                 Err(_) if receipt != self.receipt() => {}
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
@@ -125,8 +125,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Runs `work`, and meanwhile extends the record's deadline. The extensions continue after the job is cancelled.
-    /// From log format 6 on, the cancelled job therefore keeps its key and its unique name while `work` runs.
+    /// Runs `work`, and keeps extending the record's deadline until `work` ends, even if the job is cancelled. From log
+    /// format 6 on, a cancelled job therefore still locks its key and its unique name while `work` runs.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
@@ -158,8 +158,8 @@ impl Lease {
         }
     }
 
-    /// Ends the lease and returns the newest receipt. Call this before a nack. Otherwise the redelivery would only
-    /// renew this lease, and the member would not report the record again.
+    /// Ends the lease and returns the newest receipt. Call this before a nack. Otherwise the redelivered record would
+    /// be taken for one that is still being worked on, and would not be passed to the application.
     pub fn end(self) -> String {
         // Read the receipt after the drop, because the member's task can renew the lease until then.
         let terms = self.terms.subscribe();

@@ -9,8 +9,9 @@ use crate::support::{FakeNode, client, options, within_timeout};
 const EXPIRED_REPLY: &str =
     "ERR receipt_expired the record is done or is a dead letter, or its group was moved";
 
-/// Runs `request` against a node that closes the first connection without answering. On the second connection, the node
-/// expects each command in `replies` and sends the paired reply. Returns a short name for the result, such as `"done"`.
+/// Tests a request whose first attempt is lost: a fake node closes the first connection without answering. On the
+/// second connection, the node expects each command in `replies` and sends the paired reply. Returns a short name for
+/// the result, such as `"done"`.
 async fn after_a_lost_attempt<T>(
     request: impl AsyncFnOnce(Group) -> Result<T, WorkError>,
     replies: &[(&str, &str)],

@@ -56,8 +56,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs might
 /// need the disk space that it occupies.
 const NEIGHBOUR_LIFETIME: Duration = Duration::from_secs(40);
-/// In some seeds, the workers first cause writes for this long without ending any job. That is long enough to use up
-/// their part of the disk reserve.
+/// In some seeds, the workers at first spend this long causing writes without finishing any job. That uses up the
+/// emergency disk space that is reserved for workers.
 const WASTED_WRITES_DURATION: Duration = Duration::from_secs(6);
 
 /// Creates the cluster of this scenario.

@@ -55,13 +55,13 @@ impl Figure {
         self
     }
 
-    /// Sets `floor_ratio` to the value divided by `floor`, which must have the same unit.
+    /// Sets `floor_ratio` to the value divided by `floor`, the hardware's limit. Both must have the same unit.
     pub(super) fn with_floor(self, floor: f64) -> Self {
         let ratio = self.value / floor;
         self.with_floor_ratio(ratio)
     }
 
-    /// Sets `floor_ratio` directly, for a figure whose unit differs from the unit of its floor.
+    /// Sets the figure's ratio to its floor, the hardware's limit. Needed if the two have different units.
     pub(super) fn with_floor_ratio(mut self, ratio: f64) -> Self {
         self.floor_ratio = Some(ratio);
         self

@@ -1,11 +1,11 @@
 use super::*;
 
 const CLUSTER_A: &str = "a n1=h1:1 n2=h2:1 n3=h3:1";
-/// A cluster whose first node has taken the address of the first node of [`CLUSTER_A`].
+/// Another cluster, whose first node has the same address as the first node of [`CLUSTER_A`].
 const CLUSTER_B: &str = "b n1=h1:1 n2=x2:1 n3=x3:1";
 const SILENT: &str = "";
 
-/// Returns the census of the nodes `n1=h1:1`, `n2=h2:1`, … with these answers.
+/// Counts the cluster ids in `answers`, as if the nodes `n1=h1:1`, `n2=h2:1`, … had given them.
 fn census(answers: &[&str]) -> Census {
     let spec = |number| NodeSpec {
         id: format!("n{number}"),

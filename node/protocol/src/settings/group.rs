@@ -98,7 +98,8 @@ settings! {
     /// All settings of a queue, a group or a NATS consumer.
     all GroupPolicy;
 
-    /// New settings for a queue or group. `None` keeps a setting, or gives a new queue or group its default.
+    /// New settings for a queue or group. A setting that is `None` stays unchanged. For a new queue or group, it gets
+    /// its default.
     changes GroupChanges;
 
     answer

@@ -138,9 +138,10 @@ impl Wire for StreamDefinition {
 }
 
 impl ConsumerDefinition {
-    /// Writes the definition for log format `format`. Before [`TAGGED_FORMAT`], each setting has a fixed position among
-    /// the other fields. From that format on, those positions are empty, and the last flag signals that tagged settings
-    /// follow at the end.
+    /// Writes the definition in the layout of log format `format`.
+    ///
+    /// Before [`TAGGED_FORMAT`], each setting has a fixed position among the other fields. Later formats leave those
+    /// positions empty, and append the settings as a tagged list. The last flag says whether that list follows.
     pub fn put_for(&self, out: &mut BytesMut, format: u32) {
         let is_tagged = format >= TAGGED_FORMAT;
         let timeouts: Vec<_> = self.ack_timeouts_ms().skip(is_tagged.into()).collect();

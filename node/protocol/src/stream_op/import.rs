@@ -17,7 +17,7 @@ use crate::{
 pub const IMPORT_FORMAT: u32 = 4;
 /// Maximum size of an encoded [`Request`].
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
-/// The highest sequence of a stream. JavaScript counts exactly only up to 2^53.
+/// The highest sequence number that a stream may have. It stays below 2^53, up to which JavaScript's numbers are exact.
 pub const MAX_SEQUENCE: u64 = 1 << 52;
 /// Maximum number of unacknowledged messages that an imported consumer tracks. Messages beyond this limit are delivered
 /// as if they were new.
@@ -26,23 +26,23 @@ pub const MAX_UNACKNOWLEDGED: usize = 65_536;
 /// The kind of an imported record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Imported {
-    /// A copied message. `age_ms` is how old the message was when it was imported.
+    /// A copied message. `age_ms` is its age at the time of the import.
     Message { age_ms: u64 },
     /// A placeholder for a message that the source has deleted. It fills the offset, because a topic's records in one
     /// log entry must have consecutive offsets.
     Gap,
 }
 
-/// The log record for one step of an import pass.
+/// The log record for one step of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ImportOp {
-    /// Begins an import pass. The stream must be a copy of the same source, or must never have stored a message.
-    /// `created_us`, the source's creation time, identifies the source.
+    /// Begins a round of copying. The stream must either be a copy of the same source, or never have stored a message.
+    /// The source is identified by its creation time, `created_us`.
     Begin {
         created_us: i64,
     },
-    /// Raises the stream's last sequence from `end` to `last`.
+    /// Skips sequence numbers: the stream's last sequence number, now `end`, becomes `last`.
     Skip {
         end: u64,
         last: u64,
@@ -56,7 +56,7 @@ pub enum ImportOp {
         definition: ConsumerDefinition,
         position: Position,
     },
-    /// Ends an import pass. `last_us` is the time of the source's last message.
+    /// Ends a round of copying. `last_us` is the time of the source's last message.
     End {
         last_us: Option<i64>,
     },
@@ -77,7 +77,7 @@ pub struct Position {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unacknowledged {
     pub offset: u64,
-    /// The number of the first delivery.
+    /// The consumer's sequence number for the first delivery of this message.
     pub delivery: u64,
     pub attempts: u64,
     /// The message is delivered again after this time.
@@ -98,9 +98,9 @@ pub struct Request {
 pub enum Step {
     /// A dry run that changes nothing. The remarks in the answer say which settings Wiber refuses.
     Check { config: String, consumers: Vec<String> },
-    /// Deletes a copy that cannot be continued.
+    /// Deletes the stream's copy from an earlier import, if this import cannot continue it.
     Discard,
-    /// Creates the stream unless it exists, and begins the pass.
+    /// Creates the stream unless it exists, and begins a round of copying.
     Begin { config: String },
     /// Deletes the messages in these inclusive ranges of sequence numbers.
     Delete { ranges: Vec<(u64, u64)> },
@@ -113,9 +113,10 @@ pub enum Step {
         messages: Vec<Message>,
         last: u64,
     },
-    /// Copies these consumers. The remarks in the answer name the consumers that will redeliver acknowledged messages.
+    /// Copies these consumers. The answer's `remarks` warn about any consumer that will deliver acknowledged messages
+    /// again.
     Consumers { consumers: Vec<SourceConsumer> },
-    /// Deletes all durable consumers except the listed ones, and ends the pass.
+    /// Deletes all durable consumers except the listed ones, and ends this round of copying.
     End {
         consumers: Vec<String>,
         last_us: Option<i64>,
@@ -146,13 +147,13 @@ pub struct SourceConsumer {
 pub struct Answer {
     pub last: u64,
     pub messages: u64,
-    /// Whether the import can continue with this copy. False if Wiber has stored a scheduled message, a marker or an
-    /// advisory in it since the last pass.
+    /// Whether the import can continue with this copy. False if Wiber itself has written to the copy since the last
+    /// round of copying: a scheduled message, a marker or an advisory.
     pub can_continue: bool,
     pub max_message_bytes: u64,
     pub remarks: Vec<String>,
-    /// The index of the last entry that the node has applied. The client uses it in
-    /// [`crate::revocation::HEADER_CONNECTION`]. `None` from older nodes.
+    /// The index of the last log entry that the node has applied, or `None` if the node is too old to report it. The
+    /// client needs it for the header [`crate::revocation::HEADER_CONNECTION`].
     pub applied_index: Option<u64>,
 }
 

@@ -167,8 +167,10 @@ class JobOptions(Options, total=False):
 
 
 class Call(NamedTuple):
-    """The task call that is currently being turned into a job. It is passed in a context variable instead of being
-    attached to the data, because a subclass's overridden methods could copy the data.
+    """The call of a task function that is currently being turned into a job.
+
+    It is passed in a context variable. If it were attached to the job's data, it could be lost when a subclass
+    copies that data.
     """
 
     task: str
@@ -179,10 +181,10 @@ CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
 
 
 def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
-    """Masks or unmasks the notes by XOR with a hash of the job's name and data.
+    """Masks or unmasks the library's metadata about a task call, by XOR with a hash of the job's name and data.
 
-    The notes are sent in a trace header, and a program might copy that header to another job. The other job has
-    a different mask, so it cannot read the notes by mistake.
+    The metadata is sent in a trace header, which a program might copy to another job. That job has a different
+    mask, so it cannot mistake the metadata for its own.
     """
     mask = hashlib.shake_256(f"{name}\n".encode() + body).digest(len(text))
     return (int.from_bytes(text, "big") ^ int.from_bytes(mask, "big")).to_bytes(len(text), "big")
@@ -194,7 +196,7 @@ def notes_of(job: Message | Record) -> str | None:
     try:
         text = _masked(base64.urlsafe_b64decode(own), job.headers.get(JOB_NAME), job.body)
     except ValueError:
-        # The header is invalid, so it was copied from another job and truncated. Ignore it.
+        # An undecodable header can only be a truncated copy from another job. Ignore it.
         return None
     return base64.urlsafe_b64encode(text[len(_MARK) :]).decode().rstrip("=") if text.startswith(_MARK) else None
 
@@ -315,10 +317,10 @@ class Message:
         return len(self.body) + len(self._options) + len(self.terms)
 
     def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
-        """Returns the command that stores the message: `ENQUEUE` for a job, and `PUBLISH` for any other message or
-        if `is_published` is set.
+        """Returns the command that stores the message: `ENQUEUE` for a job, otherwise `PUBLISH`.
 
-        If `is_sole` is set and the job is a duplicate, the cluster refuses the whole batch.
+        `is_published` forces `PUBLISH` for a job too. With `is_sole`, a duplicate job makes the cluster refuse
+        the whole batch.
         """
         words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
         if is_published or not self.declaration:
@@ -329,8 +331,10 @@ class Message:
 
 @validating
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
-    """Returns the message of a job. Its headers are the same in each log format. So if the format switches between
-    an attempt and its retry, the cluster still recognises the retry as a duplicate.
+    """Returns the message of a job.
+
+    The headers do not depend on the log format. So the cluster recognises a resent message as a duplicate even
+    if the format was switched in between.
     """
     refuse_others(options, JobOptions.__optional_keys__, "a job")
     rest: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
@@ -344,8 +348,9 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
         if call.notes and rest.get("id") is None:
             headers[JOB_CALL] = call.notes
         elif call.notes:
-            # The caller chose the id, so another producer could send a duplicate with different notes or without notes.
-            # Put the notes into the trace header, because the duplicate check requires all other headers to be equal.
+            # Put the call's metadata (`notes`) into the trace header, the only header that the duplicate check ignores.
+            # The caller chose the id, so another producer could send the same job with other metadata or none, and that
+            # must still count as a duplicate.
             text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)

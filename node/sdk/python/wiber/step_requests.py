@@ -1,7 +1,7 @@
 """The requests that a handler's steps send to the cluster.
 
-Each request is a plain value, so it can be served by a worker's journal, by the parent of a child process, or by
-a unit test.
+Each request is plain data, so that different code can carry it out: the worker, the parent process of a handler
+that runs in a child process, or a unit test.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ Report = tuple[float, str | None]
 
 
 class Find(NamedTuple):
-    """A request for a step's stored document. The answer is `None` if the step has no stored outcome. The request
-    is refused if the step cannot begin.
+    """Asks what is stored about a step. The answer is `None` if the step has no stored outcome. The request is
+    refused if the step cannot begin.
     """
 
     kind: Kind

@@ -135,8 +135,8 @@ def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
         try:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
-            # On the handlers' loop, only log these exceptions. On the library's own loop, re-raise them: there they
-            # come from a signal, which gevent can deliver to any greenlet.
+            # If a handler raised these exceptions, only log them. On the library's own loop they can only come from a
+            # signal, which gevent can deliver to any greenlet, so re-raise them.
             if name != HANDLERS:
                 raise
             logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
@@ -186,8 +186,8 @@ def in_thread(work: Callable[[], None]) -> None:
 def give_up_pools_at_exit() -> None:
     """Limits how long Python's exit waits for pool threads that handlers have started.
 
-    Python's exit joins each thread of a `ThreadPoolExecutor`, such as that of `asyncio.to_thread`. The limit
-    applies only to daemon threads, because the pool threads that handlers start are daemons.
+    At exit, Python waits for every thread of a `ThreadPoolExecutor`, such as those of `asyncio.to_thread`. The
+    threads that handlers start are daemon threads, so only daemon threads get the limit.
     """
 
     def join(thread: threading.Thread, until: float, timeout: float | None = None) -> None:
@@ -200,9 +200,10 @@ def give_up_pools_at_exit() -> None:
             if thread.daemon:
                 thread.join = functools.partial(join, thread, now() + _POOL_EXIT_SECONDS)
 
-    # Register `bound_joins` after the import, which registers the pools' own exit function. Exit functions run in
-    # reverse order, so `bound_joins` runs before the pools join their threads. A `RuntimeError` occurs only if shutdown
-    # has begun and the pools are already joined.
+    # Make `bound_joins` run before the thread pools join their threads at exit. The import registers the pools' exit
+    # function, and exit functions run in reverse order, so register `bound_joins` after it.
+    #
+    # A `RuntimeError` means that shutdown has begun and the threads are already joined.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import thread as pools
 

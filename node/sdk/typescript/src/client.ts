@@ -13,7 +13,10 @@ import { type SubscribeOptions, Subscription } from "./subscription.js";
 
 /** @internal */
 export const VARIABLES = ["WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE"];
-/** @internal The exclusive cluster of a test. While it is set, every client uses it instead of its own addresses. */
+/**
+ * @internal The cluster that a test has set up for itself. While it is set, every client connects to it instead of
+ * to its own addresses.
+ */
 export const standIn = shared<{ cluster?: Cluster }>("standIn", {});
 const DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103";
 

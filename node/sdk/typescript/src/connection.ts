@@ -18,8 +18,8 @@ export const PATIENT_TICKS = 8;
 const BYTES_PER_TICK = 25_000;
 const MAX_LINE_LENGTH = 32 << 20;
 /**
- * Commands from the same event-loop tick are sent in one write. They are concatenated into strings of about this
- * length.
+ * Commands that are issued in the same event-loop tick go out in one socket write. They are first joined into
+ * strings of about this length.
  */
 const WRITE_LENGTH = 1 << 16;
 const HINTS: Record<string, string> = {
@@ -127,8 +127,8 @@ export class Connection {
    */
   name = "";
   /**
-   * The `REVOKE` request in progress on this connection, if any. All calls that need the lost connections revoked
-   * await this one promise.
+   * The `REVOKE` request in progress on this connection, if any. It makes the cluster refuse late writes from this
+   * client's lost connections. All calls that depend on it await this one promise.
    */
   revoking: Promise<void> | undefined;
   members: string[] = [];
@@ -314,8 +314,8 @@ export class Connection {
       first.answer.records.push(JSON.parse(text.slice(7)));
     } else {
       const count = first.answer.lines.push(text);
-      // Wait until all final lines have arrived, unless the node has refused the first line of a batch. The node then
-      // closes the connection, so no more lines follow.
+      // Wait until every command of the request has its reply line. Do not wait if the node has refused the first line
+      // of a batch, because it then closes the connection.
       if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
       this.#first = first.next;
       // Unlink the answered request. If V8 has moved it to the old generation, its `next` pointer would keep all later

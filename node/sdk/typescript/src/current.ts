@@ -1,21 +1,21 @@
-/** Tracks the step or join that the current code is running in. */
+/** Tracks which of a job's `step` or `join` calls the current code is running in. */
 
 import { hooks, types } from "./builtins.js";
 import { shared } from "./copies.js";
 import type { Scope } from "./scope.js";
 
 /**
- * The step or join that the current code is running in. An `AsyncLocalStorage` slows down every promise in the
- * process, but only after its first `run`, so programs without steps or joins pay nothing.
+ * The job's `step` or `join` call that the current code is running in. An `AsyncLocalStorage` slows down every
+ * promise in the process, but only after its first `run`. So programs that make neither call pay nothing.
  */
 export const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
 
 /**
- * Returns whether the current code is a callback from a socket, a timer or another step, as opposed to the
- * handler's own code. Call it only for code outside the job's running steps.
+ * Returns whether the current code is a callback from a socket, a timer or a step, rather than the handler's own
+ * code. Call it only for code outside the job's running steps.
  *
- * The handler's own code always resumes from a promise. If Node does not track that promise, the async id is 0, or
- * 1 for the main script.
+ * The handler's own code always resumes from a promise. So either Node's current async resource is a promise, or
+ * Node does not track it. In that case the async id is 0, or 1 in the main script.
  */
 export function isCallback(): boolean {
   if (current.getStore()) return true;

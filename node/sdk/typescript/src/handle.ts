@@ -120,7 +120,10 @@ export class JobHandle<Result = unknown> {
 
   /** Cancels the job, even if it is delayed or running. Returns whether the job is now cancelled. */
   cancel(): Promise<boolean>;
-  /** With `kill`, a Python worker with `--processes` kills the handler's process, even after an earlier cancellation. */
+  /**
+   * With `kill`, the process that runs the job is killed, even if the job was already cancelled. This works only
+   * with a Python worker that uses `--processes`.
+   */
   cancel(options: { kill?: boolean }): Promise<boolean>;
   async cancel(options?: { kill?: boolean }): Promise<boolean> {
     if (options?.kill === true) return (await this.#ask(" --cancel --kill"))?.state === "cancelled";
@@ -160,8 +163,8 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Returns the children of the join called `join`. Returns `undefined` if the job is unknown or has not reached
-   * that join.
+   * Returns the child jobs of one of this job's `join` calls. The argument is the name that was given to that call.
+   * Returns `undefined` if the job is unknown or has not made the call yet.
    */
   async children(join: string): Promise<Children | undefined> {
     const name = required(stepName(join), "a name");
@@ -190,7 +193,10 @@ export class JobHandle<Result = unknown> {
     }
   }
 
-  /** Stores the job's serial and offset, so that the handle still refers to this job if a later job reuses the id. */
+  /**
+   * Remembers the job's unique serial number and its offset, so that the handle still refers to this job if a later
+   * job reuses the id.
+   */
   #keepTo({ serial, offset }: JobFields): void {
     if (serial !== undefined && (serial !== this.#job.serial || this.#job.cluster !== this.#cluster.id))
       Object.assign(this.#job, { cluster: this.#cluster.id, serial, offset });

@@ -64,11 +64,11 @@ const PING_MS = 500;
 const PINGS_PER_LIMIT = 10;
 /** The maximum delay between a job's arrival and the start of its timers. */
 const WATCH_MS = 50;
-/** After the grace time, a handler has this long to stop. */
+/** When a shutdown's `graceMs` has passed, a handler gets this much more time to stop. */
 const LAST_MS = 1_000;
 /**
- * After `LAST_MS` has passed, the worker keeps trying to report a job's outcome for this long. This is long enough
- * for a leader election to finish.
+ * How much longer than `LAST_MS` the worker keeps trying to report a job's outcome. This is long enough for a
+ * leader election to finish.
  */
 const ANSWER_MS = 3_000;
 /**
@@ -103,7 +103,7 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly takesSignals: boolean;
   /** @internal */
   readonly queueName: string;
-  /** @internal Its handler, or its tasks. */
+  /** @internal The worker's handler, or its tasks. */
   readonly functions: readonly unknown[];
   readonly #queue: Queue<Data, Result>;
   readonly #shift: Shift;
@@ -170,8 +170,8 @@ export class Worker<Data = unknown, Result = unknown> {
       maxRunMs: milliseconds(maxRunMs),
       maxDeliveries: undefined,
       maxMessageBytes: LARGEST_MESSAGE_BYTES,
-      // Limit the concurrency here too, because after a lost connection the new node does not count the jobs that still
-      // run.
+      // Limit the concurrency in the worker too, and not only in the cluster. After a reconnect, the node does not
+      // count the jobs that are still running from before.
       places: new Places(concurrency),
       replace: (ended, giveUp) => this.#replace(ended, giveUp),
       stopping: new Latch(),
@@ -299,9 +299,11 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Sets the worker's schedules. It sets all of them before the worker first joins, and whenever the cluster's id
-   * or its support for log format 5 has changed. Otherwise it sets only the missing schedules, so that it does not
+   * Stores the worker's schedules in the cluster. Normally sets only the missing ones, so that it does not
    * overwrite a newer worker's changes.
+   *
+   * Sets all of them before the worker first joins the queue, and after a change of the cluster's id or of its
+   * support for log format 5.
    */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
@@ -321,9 +323,10 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Connects to a node and joins the queue. Returns when the connection is lost or the worker stops. Returns at
-   * once if the node's cluster id is not `prepared`, so that the caller first declares the queue in the new
-   * cluster.
+   * Connects to a node and joins the queue. Returns when the connection is lost or the worker stops.
+   *
+   * `prepared` is the id of the cluster in which the queue was declared. If the node belongs to another cluster,
+   * returns at once, so that the caller can declare the queue there first.
    */
   async #beMember(prepared: string): Promise<void> {
     const [{ cluster, stopping }, { name }] = [this.#shift, this.#queue];
@@ -358,7 +361,8 @@ export class Worker<Data = unknown, Result = unknown> {
     try {
       await cluster.revokeLost(connection);
       await this.#introduce(connection);
-      // Keep this connection open until `#leave`, even if the node is silent, because closing it counts as a crash.
+      // Keep this connection open until `#leave`, even if the node is silent. The cluster would treat a closed
+      // connection as a crash of the worker.
       connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
       if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: this.#holdMs }), 2);

@@ -14,8 +14,8 @@ impl State {
             from_ms: gap_ms,
             to_ms: 0,
         };
-        // Shortening a time to live always leaves at least 1 ms. Advance the clock by 1 ms, so that a record whose time
-        // ran out during the gap expires in this entry.
+        // Advance the clock by 1 ms, so that records whose time to live ran out between the backup and the restore
+        // expire in this entry. Shortening alone would leave them 1 ms.
         self.advance_clock(self.clock_ms + 1);
         self.streams.time.add_restore_downtime(gap_ms);
         self.delayed.shorten_delays(gap_ms, self.clock_ms);

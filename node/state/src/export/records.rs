@@ -126,8 +126,8 @@ impl Export {
             state.jobs.joins.iter().filter(|(_, join)| {
                 join.phase != ParentPhase::Removed && queues.contains_key(&join.parent.0)
             });
-        // Set the highest bit in the ids of restored joins, so that they cannot collide with ordinary ids, which are
-        // log positions.
+        // Each restored join (a parent's wait for its child jobs) gets a new id. Set the highest bit, so that these ids
+        // cannot collide with ordinary ones, which are log positions.
         let first_id = 1 << 63 | begun.log_index << 24;
         let mut writer = Writer {
             export: self,
@@ -283,7 +283,7 @@ impl<C: RestoreIo> Writer<'_, C> {
         Ok(())
     }
 
-    /// Exports the cards of the queue whose register has this `number`. Skips jobs that are still delayed, which
+    /// Exports the stored state of each job in the queue with this `number`. Skips jobs that are still delayed, which
     /// `add_delayed` handles.
     fn add_cards(&mut self, number: u64, new: &Arc<str>) -> Result<(), C::Error> {
         for (slot, card) in self
@@ -302,8 +302,8 @@ impl<C: RestoreIo> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds the restore records for `card`: first the card itself, then its notes. The callback `carrying` builds the
-    /// record that contains the packed card.
+    /// Adds the restore records for one job: first its stored state, `card`, then the extra records that belong to the
+    /// job. The callback `carrying` wraps the packed state in a record.
     fn add_card(
         &mut self,
         queue: &Arc<str>,
@@ -347,8 +347,8 @@ impl<C: RestoreIo> Writer<'_, C> {
     fn add_delayed(&mut self, old: &Arc<str>, new: &Arc<str>) -> Result<(), C::Error> {
         let state = &self.export.state;
         let mut all: Vec<_> = state.delayed.of_topic(old, "").collect();
-        // Sort by due time, because the cluster delivers overdue messages as they arrive. A job that waits for a unique
-        // name goes last, so that the job holding the name is restored first.
+        // Sort by due time, because overdue messages are delivered in the order in which they are restored. A job that
+        // is blocked by another job with the same unique name goes last, so that the other job is restored first.
         all.sort_unstable_by_key(|(_, of)| (of.due == DueTime::NEVER, of.due, of.origin));
         for (id, waiting) in all {
             let record = self.load(old, Address::Delayed(waiting.origin))?;

@@ -1,4 +1,5 @@
-//! The encoding of the sweeps in a checkpoint. All numbers are varints.
+//! How a checkpoint encodes the *sweeps*: work, such as a large purge, that is spread over many log entries. All
+//! numbers are varints.
 //!
 //! In the grammar, `·` separates consecutive fields, `{ }*` repeats, and `[ ]` marks a field that only some kinds have.
 //! A word after a field's name is its type. The indented lines list the fields of each kind of task.

@@ -25,17 +25,19 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether the row is *light*. The number of tracked records (records that have a row) is limited. All light rows
-    /// with the same key count as a single record towards that limit.
+    /// Whether the row is *light*. The number of rows is limited, but all light rows with the same key count as one.
     ///
-    /// Job results in `results.<queue>` are light. A record without a time to live is light in two cases: its topic has
-    /// `retention: done`, or it is a stream's message with a subject (from log format 3 on).
+    /// These records have light rows:
+    ///
+    /// - Job results in `results.<queue>`.
+    /// - Records without a time to live in a topic with `retention: done`.
+    /// - From log format 3 on, a stream's messages that have a subject and no time to live.
     pub is_light: bool,
     pub terms: DeliveryTerms,
 }
 
-/// A row as a page stores it: `[offset, log_index, clock_ms, ttl_ms, bytes, kind, key]`. `kind` is [`Row::kind`]. `key`
-/// is the key's id plus 1, or 0 for no key.
+/// A row packed into integers for storage: `[offset, log_index, clock_ms, ttl_ms, bytes, kind, key]`. `kind` is
+/// [`Row::kind`]. `key` is the key's id plus 1, or 0 for no key.
 pub(super) type PackedRow = [u64; 7];
 
 impl<'a> Row<'a> {
@@ -43,8 +45,8 @@ impl<'a> Row<'a> {
         self.key.map(|key| &**key)
     }
 
-    /// Returns whether the record is a job's result in `results.<queue>`. A stored result counts as an ended job. Only
-    /// results have both `is_light` and a time to live, so these two fields identify them.
+    /// Returns whether the record is a job's result in `results.<queue>`. No other record has both `is_light` and a
+    /// time to live. A stored result is counted as one ended job.
     pub(super) fn is_result(&self) -> bool {
         self.is_light && self.ttl_ms > 0
     }

@@ -8,7 +8,7 @@ use super::Topic;
 use crate::{DeliveryTerms, Row, RowTable};
 
 impl Topic {
-    /// Returns whether the records also age while the cluster has no leader.
+    /// Returns whether time without a leader counts towards the age of the topic's records.
     pub fn ages_by_cluster_time(&self) -> bool {
         self.uncounted_downtime_ms().is_some()
     }
@@ -39,12 +39,14 @@ impl Topic {
         }
     }
 
-    /// Returns whether `record` needs its own row in the topic's table, instead of being part of a span. Two of the
-    /// cases need explaining:
+    /// Returns whether `record` must be tracked individually, with a row in the topic's table. Other records are
+    /// tracked only as ranges of offsets.
     ///
-    /// - The topic has a message that never expires. Later records then expire from the middle of the topic, and only a
-    ///   record with a row can be deleted there.
-    /// - `is_unsure` is true: the record's time is provisional. Only the time in a row can be corrected later.
+    /// Two of the conditions are not obvious:
+    ///
+    /// - The topic has a message that never expires. Later records then expire from the middle of the topic, and
+    ///   deleting a record there needs a row.
+    /// - The record's time is provisional (`is_unsure`). Correcting the time later needs a row.
     pub(crate) fn needs_row(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
@@ -65,8 +67,8 @@ impl Topic {
         by_ttl.into_iter().chain(self.max_age_expiry_ms()).min()
     }
 
-    /// Returns the topic's table only if the oldest record never expires (`Life::Lasting`). In that case the oldest
-    /// record is not the next one to expire, so the caller must search the table.
+    /// Returns the topic's table if the oldest record never expires (`Life::Lasting`), and otherwise `None`. The caller
+    /// then needs the table to find the oldest record that does expire.
     fn table_if_oldest_permanent(&self) -> Option<&RowTable> {
         let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
@@ -87,8 +89,8 @@ impl Topic {
 
     /// Deletes the records that expire at [`Self::next_expiry_ms`].
     ///
-    /// If the key's older records must be deleted too, they are deleted first. With `in_steps`, each call deletes only
-    /// one of these older records.
+    /// An expiring record can take the older records of its key with it. Those are deleted first, and with `in_steps`,
+    /// only one per call.
     ///
     /// Returns the expired record's key if a NATS stream might have to publish a delete marker for it, see
     /// [`delete_marker_key`].
@@ -102,7 +104,8 @@ impl Topic {
         let keeps_values = self.effective_settings().keep_per_key.is_some();
         let table = self.table_mut()?;
         let row = table.get(table.next_expiry()?.1)?;
-        // Also delete the key's older records, or one of them would become the key's value again.
+        // When a key's value expires, also delete the key's older records. Otherwise one of them would become the value
+        // again.
         let takes_older = row.life == Life::Plain && (keeps_values || row.ends_key);
         let (offset, key, marked) = (
             row.offset,

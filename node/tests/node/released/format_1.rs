@@ -141,8 +141,8 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
     let mut cluster = Cluster::open_released("a2336d8-cut.tar.gz");
     let first_index = |cluster: &Cluster| cluster.status(0)?["first_log_index"].as_u64();
     let before = first_index(&cluster);
-    // The oldest index segment ends near offset 8,400. The topic keeps its records from 8,301 on, so cleaning must copy
-    // some records before it can cut that segment.
+    // The oldest index segment ends near offset 8,400, and the topic will keep its records from 8,301 on. So log
+    // cleaning must copy some records out of that segment before it can delete the segment.
     let kept = read_topic(&mut cluster.conn(0), "bulk", 8_301);
     cluster
         .conn(0)
@@ -188,7 +188,8 @@ fn check_retention_cut(cluster: &Cluster) {
     assert_eq!(late.len(), 1);
     assert_message(&late[0], "late", 1, "l-1", "last of all");
 
-    // The cluster must recognise the id of every earlier message, even if retention has deleted the message.
+    // The cluster must recognise the id of every earlier message as a duplicate, even if retention has deleted that
+    // message.
     conn.check_answer("PUB early --id e-1 first of all", "OK duplicate e-1");
     for offset in [1, FIRST_OFFSET - 1, FIRST_OFFSET, 10_000] {
         conn.check_answer(

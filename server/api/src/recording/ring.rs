@@ -9,12 +9,13 @@ use super::{
     limits,
 };
 
-/// Maximum total size of the blocks that can be saved. Beyond this size, the oldest blocks are retired, and saved files are
-/// marked as shortened.
+/// Maximum total size of the recording's blocks. Beyond it, the oldest blocks are left out, and a file saved from the
+/// recording is marked as shortened.
 pub(super) const RING_BYTES: usize = 20_000_000;
-/// Maximum size of the retired blocks. They stay so that a download which has just begun can finish.
+/// Maximum total size of the blocks that have dropped out of the recording but are still in memory. They are kept so
+/// that a download which has just begun can finish.
 pub(super) const RETIRED_BYTES: usize = 2_000_000;
-/// Two marks of the same kind are merged if the gap between them is shorter than this.
+/// Two incompletely recorded periods of the same kind are merged if the gap between them is shorter than this.
 const MARK_MERGE_GAP_MS: i64 = 5_000;
 
 #[derive(Default)]
@@ -22,7 +23,7 @@ pub(super) struct Ring {
     pub open: OpenBlock,
     blocks: VecDeque<Block>,
     retired: VecDeque<Arc<[u8]>>,
-    /// When the recording originally began: the time of the first retired frame. `None` until a block has been retired.
+    /// The time of the very first frame. Set only once old blocks have been dropped from the recording.
     began_ms: Option<i64>,
 }
 

@@ -23,7 +23,7 @@ use crate::{
 const PAGE_RECORDS: u64 = 300;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// The source of a subscription: it delivers a topic's records after `offset`.
+/// Where a subscription gets its records: a reader that delivers a topic's records after `offset`.
 pub(crate) struct Following {
     pub reader: Reader,
     pub epoch: Epoch,
@@ -161,8 +161,8 @@ impl Store {
         let is_visible =
             |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
         let mut page = self.list(user, after, limit).await?;
-        // `next_after` reveals the topic of the page's last row, even if that row is hidden from the user. So extend
-        // the page until its last row is visible.
+        // The cursor `next_after` names the topic of the page's last row. To avoid revealing a topic that the user must
+        // not see, extend the page until it ends with a visible row.
         while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
             page.conversations.retain(is_visible);
             let mut next = self
@@ -200,7 +200,7 @@ impl Store {
             .await
             .map_err(|error| self.read_error_refusal(&error))?;
         drop(turn);
-        // Each row costs three records from the log: its last message and two read markers.
+        // Charge the user's rate limit three records per conversation: its last message and its two read markers.
         throttle_records(user, vec![0; 3 * page.conversations.len()]).await;
         Ok(page)
     }

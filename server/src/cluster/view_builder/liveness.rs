@@ -105,8 +105,8 @@ impl ViewBuilder {
         }
     }
 
-    /// Checks the old leaders when a new term begins. If `status` is the node's first status in a later term, marks
-    /// each leader of an earlier term as not live. Skips a leader that has reported within `OUTDATED_LEADER_AGE`.
+    /// When a node first reports a later term, marks the leaders of earlier terms as not live. A leader that has sent a
+    /// status within `OUTDATED_LEADER_AGE` is left alone.
     pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
         let before = self.nodes[node].view.status.as_ref();
         if before.is_none_or(|before| before.term >= status.term) {

@@ -126,7 +126,7 @@ struct JobCopy {
     new_id: String,
     /// Replaces the job's data.
     text: Option<String>,
-    /// Whether the copy takes over the unique name of a job that has not ended.
+    /// If an unfinished job has the same unique name, whether the copy takes that name from it.
     #[schemars(with = "Option<bool>")]
     replaces: bool,
 }
@@ -179,8 +179,8 @@ async fn again(
         .await
         .map_err(|error| publish_error(error, &asked.new_id))?;
     let mut enqueued = Enqueued::default();
-    // If the stored id is the requested one, the job comes from this request or an earlier attempt of it. A different id
-    // belongs to the job that already holds the unique name.
+    // Report a duplicate only if the returned id differs from ours, which means that another job already has the unique
+    // name. With our id, the job was stored by this request or by an earlier attempt of it.
     (enqueued.id, enqueued.duplicate) = (stored.id().to_owned(), stored.id() != asked.new_id);
     enqueued.serial = stored.serial();
     Ok(Json(enqueued))

@@ -29,7 +29,7 @@ pub(super) async fn serve(request: Request, next: Next) -> Response {
 }
 
 fn file_response(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
-    // The tag is weak, because it is the same for all encodings.
+    // Use a weak `ETag`, because the same tag is sent for every compression of the file.
     let tag = format!("W/\"{}\"", file.hash);
     let caching = [(header::ETAG, tag.as_str()), (header::VARY, "accept-encoding")];
     if header_items(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {

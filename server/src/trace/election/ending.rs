@@ -11,7 +11,7 @@ use super::{
     facts::{Cause, ElectionFacts},
 };
 
-/// Returns the final steps of an election. `voted_us` is the time of the latest preceding step.
+/// Returns the final steps in the explanation of an election. `voted_us` is the time of the latest step before them.
 pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<StepDraft> {
     let Some(winner) = facts.winner else {
         return vec![undecided_step(facts, voted_us)];
@@ -131,7 +131,7 @@ pub(super) fn old_leader_return_step(facts: &ElectionFacts<'_>, over_us: i64) ->
     let winner = facts
         .winner
         .filter(|winner| *winner != old && (discarded.is_some() || !facts.took_part(old)))?;
-    // After an outage, an earlier step has already described the old leader's restart.
+    // Do not describe the old leader's restart twice. After an outage, an earlier step of this explanation covers it.
     if facts.had_outage()
         && discarded.is_none()
         && facts

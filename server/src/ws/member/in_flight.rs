@@ -1,4 +1,4 @@
-//! The records that a socket has delivered.
+//! Tracks the records that were delivered over one WebSocket.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -15,8 +15,8 @@ struct Delivered {
     is_open: bool,
 }
 
-/// The newest delivery of each offset. An answered delivery is kept for a while, so that the client can repeat a finish
-/// by offset.
+/// The newest delivery of each offset. A delivery is kept for a while after the client has answered it, so that the
+/// client can repeat an answer that names only the offset.
 #[derive(Debug, Default)]
 pub(super) struct InFlight(BTreeMap<u64, Delivered>);
 

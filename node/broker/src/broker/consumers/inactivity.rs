@@ -1,7 +1,8 @@
 //! Deletes NATS consumers that stay unused for their `inactive_threshold`.
 //!
-//! This node deletes a local consumer directly. A replicated consumer is deleted by `apply`, which cannot see whether
-//! clients are connected. So each node with clients of the consumer regularly marks the consumer as used.
+//! A consumer that exists only on this node is deleted directly. A replicated consumer is deleted by the state machine,
+//! which cannot see whether clients are connected. So each node that has clients of the consumer regularly marks it as
+//! used.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,7 +38,8 @@ impl NatsConsumer {
                 (true, false) if used_at.elapsed() >= inactive => return,
                 (true, false) => {}
                 (false, true) => self.mark_as_used(),
-                // The consumer is replicated and unused. `apply` handles its expiry, so just sleep until the next pull.
+                // The consumer is replicated and unused. The state machine will delete it when it expires, so just
+                // sleep until the next pull.
                 (false, false) => {
                     self.pulled.notified().await;
                     self.pulled.notify_one();

@@ -238,7 +238,8 @@ impl Handlers {
         let whole = self.incoming.lock().add_chunk(from, &chunk)?;
         let Some(whole) = whole else {
             if chunk.offset == 0 {
-                // Refuse early, so that the leader does not send a large snapshot again and again.
+                // Reserve the disk space at the first chunk. If the disk is full, the leader then learns so at once,
+                // instead of sending the whole snapshot again and again.
                 reserve_snapshot_space(replica, chunk.total_bytes, gives_up_log).await?;
             }
             return Ok(Response::Snapshot(chunk.vote));
@@ -271,9 +272,9 @@ async fn reserve_snapshot_space(replica: &Replica, size_bytes: u64, may_borrow: 
         }
     };
     let reserved = reserve().await;
-    // If the disk had too little space, try again with space borrowed from the node's disk reserve. Do not borrow if
-    // the reserve is intact but smaller than the snapshot. The snapshot still would not fit, and other programs could
-    // use up the released space.
+    // If the disk had too little space, try again after releasing the space that the node keeps for emergencies. Skip
+    // this if that reserve is unused but smaller than the snapshot: the snapshot still would not fit, and other
+    // programs could take the released space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;

@@ -9,8 +9,11 @@
 //!        · term · index - address · node
 //! ```
 //!
-//! Fields without a type are varints. The file has no topic's name. A salted hash of the name chooses the bucket, gives
-//! the row's `tag`, and starts the record's checksum. So the row of another topic passes only if 64 bits collide.
+//! Fields without a type are varints.
+//!
+//! Topic names are not stored. Instead, a salted hash of the name chooses the bucket, provides the row's `tag`, and
+//! seeds the record's checksum. So another topic's row is accepted by mistake only if both the tag and the checksum
+//! collide, which is 64 bits.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -51,7 +54,7 @@ impl TopicHash {
     }
 }
 
-/// One record's row in a locator: the metadata that a reader needs in addition to the record's bytes.
+/// Where a record is stored in the log, and the metadata that a reader needs in addition to the record's bytes.
 pub(crate) struct Row {
     pub offset: u64,
     /// `place` is the position of the log entry that currently holds the record. `bytes` is the record's range within
@@ -59,7 +62,7 @@ pub(crate) struct Row {
     pub place: FramePosition,
     pub bytes: Range<usize>,
     pub checksum: u32,
-    /// The amount to add to the Lamport time encoded in the record to obtain its final Lamport time.
+    /// The record's final Lamport time minus the Lamport time that is encoded in the record.
     pub lamport_gain: u64,
     /// The log entry that originally held the record.
     pub origin: LogId,
@@ -67,7 +70,7 @@ pub(crate) struct Row {
     pub node: usize,
 }
 
-/// The header of a locator file, which stores the position of each record in a run of log entries.
+/// The header of a locator file. Such a file says where each record is stored within a range of log entries.
 #[derive(Default)]
 pub(crate) struct Locator {
     pub first_index: u64,
@@ -243,7 +246,7 @@ impl LocatorDraft {
         self.rows.retain(|row| tags.binary_search(&row.tag).is_err());
     }
 
-    /// Returns the head, and the bytes of the file.
+    /// Returns the file's header, and the bytes of the whole file.
     pub(super) fn encode(self) -> (Locator, BytesMut) {
         let Self {
             mut locator,

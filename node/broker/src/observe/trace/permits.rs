@@ -14,13 +14,13 @@ const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flush events that a node traces per second. Appends, commits, applies, publishes and deliveries
 /// each have a separate limit of the same size.
 const LOCAL_EVENTS_PER_S: u64 = 100;
-/// Maximum number of submissions per second that a node *follows*, which means tracing their every step. Unused permits
-/// accumulate for up to [`FOLLOWED_BURST_US`].
+/// Maximum number of submissions per second that a node traces step by step. An unused allowance is saved for up to
+/// [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst allowance for events of *followed* publishes (those traced step by step), in place of the smaller
-/// `BURST_US`. Followed and ordinary events share one rate limiter. The larger allowance lets followed events pass when
-/// ordinary events are already rejected. It does not raise the long-term rate.
+/// The burst that is allowed for events of publishes that are traced step by step. It is larger than `BURST_US`, so
+/// these events still pass when the shared rate limiter already rejects ordinary events. It does not raise the
+/// long-term rate.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -60,9 +60,8 @@ impl TraceRateLimits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // Never trace a `Forward` merely because the rate limit has room. When the leader receives a traced
-            // `Forward`, it traces every step of the forwarded records. That should happen only for the publishes that
-            // `allow_following` has chosen.
+            // Do not trace a `Forward` here, even if the rate limit would allow it. A traced `Forward` makes the leader
+            // trace every step of its records, which is meant only for the publishes that `allow_following` has chosen.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }
@@ -105,12 +104,13 @@ impl TraceRateLimits {
 #[derive(Debug)]
 struct RateLimiter {
     interval_us: u64,
-    /// The time up to which accepted events have spent the quota. Each accepted event advances it by `interval_us`. An
-    /// event is rejected if it would push this time more than the burst allowance ahead of the clock.
+    /// The time until which the quota is used up. Each accepted event moves it `interval_us` further. An event is
+    /// rejected if that would move it more than one burst ahead of the clock.
     next_us: AtomicU64,
 }
 
-/// The burst allowance, in microseconds: the maximum lead of `RateLimiter::next_us` over the clock.
+/// The size of a burst, in microseconds: after an idle period, the limiter grants this much time's worth of permits at
+/// once.
 const BURST_US: u64 = 1_000_000;
 
 impl RateLimiter {

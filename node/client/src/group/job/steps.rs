@@ -56,8 +56,8 @@ impl Client {
 }
 
 impl Group {
-    /// Like [`JobHandle::steps`], for the job that was delivered with `receipt`, which must still be valid. A job has
-    /// steps from earlier runs only if its delivery had [`crate::RecordDetails::steps`] set.
+    /// Like [`JobHandle::steps`], for the job that was delivered with `receipt`. The receipt must still be valid. If
+    /// the delivery did not have [`crate::RecordDetails::steps`] set, the job has no steps from earlier runs.
     pub async fn steps(&self, receipt: &str, name: Option<&str>, from: u64) -> Result<StepPage, WorkError> {
         let of = StepsOf::Receipt(receipt.to_owned());
         let page = self

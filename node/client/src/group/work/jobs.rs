@@ -97,13 +97,15 @@ impl Group {
             .await?
     }
 
-    /// Cancels jobs for this group, and returns their number. Cancelling a dead job drops its dead letter. If jobs are
-    /// selected by key, a dead job is dropped only if it parks (blocks) that key. The worker of a running job gets
-    /// [`WorkError::Cancelled`] for its next answer or extension.
+    /// Cancels jobs for this group, and returns how many were cancelled. The worker of a running job gets
+    /// [`WorkError::Cancelled`] when it next answers or extends the deadline.
     ///
-    /// If an attempt gets no reply, the client resends the request. The jobs are then all cancelled, but the client
-    /// cannot tell how many the first attempt cancelled. So the call returns [`WorkError::Unknown`], and the error's
-    /// text says that the request is complete.
+    /// Cancelling a dead job drops its dead letter. A selection by key includes a dead job only if that job blocks the
+    /// key.
+    ///
+    /// If the request gets no reply, the client resends it, and then cannot tell how many jobs the first request
+    /// cancelled. The call then returns [`WorkError::Unknown`], with a text that says the request is complete: all the
+    /// jobs are cancelled.
     pub async fn cancel(&self, jobs: JobsToCancel) -> Result<u64, WorkError> {
         let named = match &jobs {
             JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),

@@ -256,8 +256,8 @@ impl Program {
         }
     }
 
-    /// Requests a stream's last sequence and message count, without retries. Checks the answer by the rules for a
-    /// strong read.
+    /// Requests a stream's last sequence number and message count, without retries. Checks that the answer is not
+    /// stale.
     pub(crate) async fn stream_state(&mut self, stream: &str) -> Option<(u64, u64)> {
         let mut conn = self.connection().await;
         let floor = self.oracle().nats_floor(stream, u64::MAX);

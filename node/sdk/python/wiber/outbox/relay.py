@@ -1,4 +1,4 @@
-"""Moves the rows of an outbox to the cluster. `position.py` says why each becomes one job."""
+"""Moves the rows of an outbox to the cluster. `position.py` explains why each row becomes exactly one job."""
 
 from __future__ import annotations
 
@@ -41,13 +41,15 @@ class _OtherCluster(WiberError):
 
 
 class Relay:
-    """Moves the rows of an outbox to the cluster, in a thread of its own. Any number of relays may serve one outbox.
+    """Moves the rows of an outbox to the cluster, in a thread of its own. Any number of relays may serve one
+    outbox.
 
-    `connect` returns a new connection, which is not async. The relay calls it again after each failure. A relayed row
-    stays in the table for `keep`, so that `resume` can repeat it after a restore. An idle relay looks for rows every
-    `interval`.
+    `connect` must return a new, synchronous database connection. The relay calls it again after each failure. A
+    relayed row stays in the table for the duration `keep`, so that `resume` can send it again after a restore.
+    An idle relay looks for rows every `interval`.
 
-    Use it in `with` or `async with`. Otherwise `python -m wiber work` and `wiber.run` run it beside the workers.
+    Run it with `with` or `async with`. If you do not start it, `python -m wiber work` and `wiber.run` run it
+    beside the workers.
     """
 
     def __init__(
@@ -79,7 +81,9 @@ class Relay:
             thread.start()
 
     def stop(self) -> None:
-        """Moves a last batch, and waits at most five seconds for that. Further rows stay for the next relay."""
+        """Stops the relay after one last batch, and waits at most five seconds for that batch. Any remaining rows
+        stay in the outbox for the next relay.
+        """
         if running := self._running.pop(threads.this_process(), None):
             thread, stopping = running
             stopping.set()
@@ -147,8 +151,8 @@ class Relay:
             mover = _Mover(database, client, self._keep_ms, self._interval, reports)
             while True:
                 is_last = stopping.is_set()
-                # Suppress tracing anew for each step, because the program might have started its tracer after the
-                # relay.
+                # Suppress tracing in every iteration, and not just once, because the program might start its tracer
+                # after the relay.
                 with tracing.suppressed():
                     pause = mover.step()
                 if self.problem:
@@ -164,7 +168,9 @@ class Relay:
 
 
 class _Mover:
-    """The state of a relay between two failures."""
+    """Moves rows from the outbox to the cluster, in batches. After a failure, the relay starts over with a new
+    one.
+    """
 
     def __init__(self, database: Database, client: Client, keep_ms: int, interval: float, reports: Reports) -> None:
         self._database, self._cluster, self._reports = database, client._cluster, reports
@@ -185,7 +191,8 @@ class _Mover:
         began, lost_races, self.lost_races = threads.now(), self.lost_races, 0
         if not (rows := self._select()):
             self._limit = _MAX_ROWS
-            # Pause longer after a slow query, so that the backlog of a held queue does not keep the database busy.
+            # Pause longer after a slow query, to spare the database. The query is slow when it must skip many rows for
+            # a queue that currently accepts no jobs.
             return max(self._interval, min(4 * (threads.now() - began), _PAUSE_SECONDS))
         if not rows[0].is_sound():
             self._set_aside(rows[0], "the row was not written by `enqueue`")

@@ -1,9 +1,13 @@
-//! Stores the children of joins and wakes their parents. Cancels the open children when their parent ends, and retries
-//! the dead children when their parent is retried. A parent sends its list of children in one or more *pieces*.
+//! Implements child jobs: a parent job lists its children, and waits for them in a *join*. The parent sends that list
+//! in one or more *pieces*.
 //!
-//! A child is identified by its position in the list, so a parent that runs again does not store the child twice. Every
-//! job ends through `record_job_end` or the removal of its card, and both paths update the parent's join. So the parent
-//! is woken no matter how its children end.
+//! This module stores the children and wakes the parent. When a parent ends, its unfinished children are cancelled.
+//! When a parent is retried, so are its dead children.
+//!
+//! A child is identified by its position in the list, so a parent that runs again does not store the child twice.
+//!
+//! The parent is woken no matter how its children end. A job ends either in `record_job_end` or when its stored state
+//! is removed, and both paths update the join.
 //!
 //! A parent can have a million children, too many to update in one log entry. So an update of all children runs as a
 //! *task* that is spread over several entries.
@@ -26,7 +30,7 @@ use crate::{
     sweeps::purgeable_per_entry,
 };
 
-/// How long a join's task pauses when it cannot cancel or retry a child because the child's queue has reached a limit.
+/// How long the background work that cancels or retries a parent's children pauses when a child's queue is at a limit.
 const JOIN_TASK_PAUSE_MS: u64 = 1_000;
 
 fn nesting_level(card: &Card) -> u8 {
@@ -34,9 +38,10 @@ fn nesting_level(card: &Card) -> u8 {
 }
 
 impl State {
-    /// Checks one piece of a parent's list of children. A piece has two parts. `known` comes first: the hashes of
-    /// children that were sent before. Each hash must match the stored child at its position. `messages` follows, and
-    /// holds the new children.
+    /// Checks one piece of the list of child jobs that a parent sends.
+    ///
+    /// The piece starts with `known`, the hashes of children that were sent before. Each must match the child that is
+    /// stored at its position. The new children follow in `messages`.
     pub(super) fn plan_child_list_piece<'a>(
         &self,
         parent: &Card,
@@ -84,8 +89,8 @@ impl State {
         }
         for (_, child) in &added {
             let extras = child.extras();
-            // Every child must set `is_sole`, the flag that makes a duplicate id fail the whole piece. Without the
-            // flag, a duplicate would be skipped, and the join would lack that child.
+            // Require `is_sole` on every child, so that a duplicate id fails the request. Without it, the duplicate
+            // would be skipped, and the parent would be missing a child.
             refuse_if(
                 extras.may_wait() || extras.terms().is_none_or(|terms| !terms.is_sole),
                 StepRefusal::BadChild,
@@ -145,7 +150,8 @@ impl State {
         });
     }
 
-    /// Stores a child at the join position `link`. If `renews` is set, the new child replaces the child at that position.
+    /// Stores a child job, and adds it to its parent's list of children at the position `link`. If `renews` is set, it
+    /// replaces the child at that position.
     fn store_child(&mut self, link: ParentLink, record: &Record, renews: bool) -> PublishOutcome {
         let child = Child {
             number: self
@@ -166,8 +172,8 @@ impl State {
         let card = self.edit_card(child.number, Slot::Offset(child.offset), |card| {
             card.parent = Some(link);
         });
-        // Update the join in two cases: the new child replaces an earlier child, or the new child has already ended. It
-        // ends at once if the group's filter skips it, because `store` then cancels it.
+        // Update the parent's wait for its children if the new child replaces an earlier one, or has already ended. A
+        // new child can have ended because `store` cancels a job that the group's filter skips.
         if card.end.is_some() || renews {
             self.jobs.update_joins(&card);
         }
@@ -211,7 +217,8 @@ impl State {
             });
     }
 
-    /// Records the current time in the join `id`, because one of its children has just ended.
+    /// Stores the current time as the time at which a child job last ended. `id` identifies the parent's wait for its
+    /// children.
     pub(super) fn record_child_end_time(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
         if self.format.at_least(FLOWS_FORMAT)
@@ -242,8 +249,8 @@ impl State {
             .then_some(PublishOutcome::Work(WorkOutcome::KeyedChildren))
     }
 
-    /// Returns whether a pending join task will cancel this child or one of its ancestors. If so, the child must not be
-    /// delivered to a worker.
+    /// Returns whether background work is about to cancel this child job or one of its ancestors. If so, the child must
+    /// not be delivered to a worker.
     pub(super) fn is_about_to_cancel(&self, link: ParentLink) -> bool {
         let has_work = self.jobs.joins.first_task().is_some() || self.jobs.first_busy_register().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
@@ -265,8 +272,10 @@ impl State {
                 .is_some_and(|link| self.is_about_to_cancel(link))
     }
 
-    /// Runs the due tasks that update the children of joins, within one log entry's work budget. This runs before jobs
-    /// are dispatched, so a parent can start in the same commit that ends its last child.
+    /// Does the background work that is due for parent jobs, such as cancelling or retrying their children. Stays
+    /// within one log entry's work budget.
+    ///
+    /// This runs before jobs are dispatched, so a parent can resume in the same commit that ends its last child.
     pub(in crate::apply) fn run_join_tasks(&mut self, records: usize) {
         let mut left = purgeable_per_entry() / 4 + records as u64;
         while left > 0
@@ -297,16 +306,15 @@ impl State {
                     next,
                     due_ms: self.clock_ms + JOIN_TASK_PAUSE_MS,
                 },
-                // Set `due_ms` to now, so that the rest of this task runs after any new tasks, which have a `due_ms` of
-                // 0. Otherwise a long task would delay the wake-up of other parents.
+                // Queue the remaining children behind any newly started work, which has a `due_ms` of 0. Otherwise a
+                // parent with many children would delay the wake-up of other parents.
                 None => JoinTask {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // Store the task's progress only if the join's phase is unchanged. Updating the children can end the
-            // parent, if the parent is in the same queue. Ending the parent changes the phase and starts a new task,
-            // and this code must not overwrite that new task.
+            // Save the progress of this background work only if the parent's phase is unchanged. Updating the children
+            // can end a parent in the same queue. That starts new background work, which must not be overwritten here.
             self.jobs.joins.edit(id, |now| {
                 now.task = if now.phase == join.phase {
                     Some(task)
@@ -330,8 +338,8 @@ impl State {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // Copy the child's current state into the join. While a join is complete, it ignores retries of its
-            // children. So the state that it stores for a child can be stale when the join is reopened.
+            // Refresh the child's state in its parent's list of children. That list ignores retries of a child once the
+            // parent's wait is complete, so it can be stale when the wait is reopened.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.record_child_end(link, card.state());
             }

@@ -18,8 +18,8 @@ impl Consumers {
     /// Creates a consumer at the position `at`. Replaces any consumer with the same name.
     pub(crate) fn import(&mut self, key: &Key, definition: &ConsumerDefinition, at: &Position, env: Env<'_>) {
         self.remove(key);
-        // Create the consumer without order and lanes. `configure` turns them on below, and applies them to the
-        // imported pending messages.
+        // Create the consumer without ordering by key and without lanes. `configure` turns those settings on below, so
+        // that they also apply to the imported pending messages.
         let mut plain = definition.clone();
         plain.settings = GroupPolicy::DEFAULT;
         plain.settings.ack_timeout_ms = definition.settings.ack_timeout_ms;

@@ -233,7 +233,8 @@ fn a_converted_topic_lets_go_of_what_a_group_has_done_and_of_nothing_else() {
     case.pull_and_answer(1, &RETRY_LATER);
     case.pull_and_answer(2, &Verdict::Ack);
     case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
-    // Old records without a key can be deleted only from the start of the topic, so some done records remain.
+    // Records without a key that were stored in log format 4 can be deleted only from the start of the topic. So some
+    // records remain although they are done.
     assert_eq!(case.stored_offsets("t"), [1, 2, 4, 5, 7]);
     case.apply_legacy_action(GroupAction::Seek { next_offset: 1 });
     case.pull_and_answer(9, &Verdict::Ack);
@@ -598,14 +599,14 @@ fn the_jitter_spreads_retries_and_a_third_timeout_waits_for_the_backoff() {
 #[derive(Default)]
 struct Model {
     ends: BTreeMap<u64, JobState>,
-    /// The final state of each running job that was cancelled or deleted. The state applies unless the worker
-    /// acknowledges the job.
+    /// For each job that was cancelled or deleted while it ran: the state that it will end in, unless its worker
+    /// acknowledges it.
     fates: BTreeMap<u64, JobState>,
 }
 
 impl Model {
-    /// Runs `change`. Expects the job of each record that `change` deletes to end in the state `fate`. If `fate` is
-    /// `None`, `change` must delete only records of jobs that have already ended.
+    /// Runs `change`, and notes `fate` as the expected end state of each unfinished job whose record it deletes. If
+    /// `fate` is `None`, deleting an unfinished job fails the test.
     fn track_deletions(
         &mut self,
         case: &mut GroupFixture,

@@ -73,9 +73,10 @@ impl Consumer {
         })
     }
 
-    /// Returns a sample of the pending jobs that are not sleeping. The sample can contain duplicates. Normally it
-    /// consists of the oldest jobs. In a queue with sleeping jobs, the oldest jobs could all be asleep, so some
-    /// running, retrying and parked jobs are added.
+    /// Returns a sample of the pending jobs that are not sleeping, possibly with duplicates.
+    ///
+    /// Normally the sample is the oldest jobs. If the queue has sleeping jobs, all of the oldest could be asleep. The
+    /// sample then also includes some jobs that are running, waiting for a retry, or parked.
     fn sample_awake_jobs(&self) -> impl Iterator<Item = (u64, &PendingJob)> {
         let (pending, more) = (
             self.pending(),
@@ -138,7 +139,7 @@ impl Consumer {
         )
     }
 
-    /// Returns `(warnings that are still dismissed, lost jobs since the dismissal)` at the cluster time `date_ms`.
+    /// Returns `(warnings that stay hidden, jobs lost since an operator dismissed them)` at the cluster time `date_ms`.
     pub fn dismissed_warnings(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         self.observers
             .dismissal

@@ -22,13 +22,15 @@ use crate::{
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
 const MAX_VISITS_PER_STEP: usize = 1_024;
-/// A search goes backwards in time. It does not stop at the filter's `since_ms`, but only at a job that is this much
-/// older. Cluster time can jump backwards, so the jobs' times are not strictly in order.
+/// Cluster time can jump backwards, so the jobs' times are not strictly in order. A search, which runs from newest to
+/// oldest, therefore continues this far past the filter's `since_ms`.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
-/// Where a search continues, as `[offset, delayed, new]`. The jobs below `offset` are still to be visited. So are the
-/// delayed jobs with slot numbers below `delayed`. The offsets from `new` on must be checked for delayed jobs that have
-/// become due during the search.
+/// Where a search continues, as `[offset, delayed, new]`. The search runs from newest to oldest.
+///
+/// - `offset`: jobs below this offset are not visited yet.
+/// - `delayed`: delayed jobs numbered below this are not visited yet.
+/// - `new`: from this offset on, the search must look for delayed jobs that became due while it ran.
 pub type SearchPosition = [u64; 3];
 /// The result of one search step: `(jobs, next)`. Each job is paired with the position that resumes the search after
 /// that job. `next` is the start of the next step, or `None` if the search is complete.
@@ -50,8 +52,8 @@ impl State {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
-        // Use the topic's record count if it exceeds the card count. A job can lack a card if it was enqueued before
-        // the queue began to keep cards.
+        // Estimate the number of jobs as the larger of two counts: the topic's records, and the stored job states
+        // (`cards`). A job has no stored state if it was enqueued before the queue began to keep them.
         let records = self.topics.get(queue).map_or(0, Topic::records);
         (
             [end, self.jobs.register(number).next_delayed, end],
@@ -84,8 +86,8 @@ impl State {
         self.visit_jobs(number, filter, range, matching)
     }
 
-    /// Runs one search step, and calls `matching` for each job found. Skips jobs only by the state, time and unique
-    /// name in `filter`; the other conditions are not checked here.
+    /// Runs one step of a search, and calls `matching` for each job found. Of the conditions in `filter`, checks only
+    /// the state, the time and the unique name.
     fn visit_jobs<T>(
         &self,
         number: u64,
@@ -175,8 +177,8 @@ impl State {
         (found, Some(position))
     }
 
-    /// Does one step of a search by unique name. Visits only the few jobs that hold the name or wait for it. A job that
-    /// waits for the name is stored as a delayed job, and delayed jobs are visited first.
+    /// Does one step of a search by unique name. Visits only the few jobs that have this name, newest first. Those that
+    /// wait for the name to become free are stored as delayed jobs, and come before the others.
     fn search_unique_name_holders<T>(
         &self,
         number: u64,
@@ -233,12 +235,12 @@ impl State {
         (found, Some(position))
     }
 
-    /// Compares the job's name, key and lane with `filter`, without reading the job's message. Returns false only for a
-    /// definite mismatch. A value that only the message contains counts as a match.
+    /// Returns false if the job's name, key or lane definitely does not match `filter`. Does not read the job's
+    /// message, so a value that is stored only there is assumed to match.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
-            // Compare the job's name only if the card is complete. A card that was created for an already stored
-            // message can lack the name, because the message's headers were not read.
+            // Compare the name only if the job's stored state (`card`) is sure to contain it. If that state was created
+            // later than the job's message, the headers with the name might not have been read.
             let complete =
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))

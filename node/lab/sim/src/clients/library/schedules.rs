@@ -85,7 +85,8 @@ impl Program {
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
-    /// Makes a random request, and then declares the schedule again, as a deploy does.
+    /// Sends a random request about the queue's schedule. Then, unless the request was a deletion, declares the
+    /// schedule again, as deploying a program would.
     async fn send_random_schedule_request(&self, queue: &str) -> Result<(), ScheduleError> {
         let schedules = self.client.queue_schedules(queue);
         let schedule =

@@ -1,12 +1,12 @@
 //! Checks the runs of schedules, using only their ids and timestamps.
 //!
-//! - A run is stored once, and never early. It has the text of the newest declaration.
-//! - Once a run is stored, no other run that was already due at that time is stored.
+//! - A run is stored once, and never early. It has the text of the schedule's newest declaration.
+//! - Missed runs are not made up: after a run is stored, no other run that was already due is stored.
 //! - While a schedule's times are unchanged, its runs stay aligned with its first run.
-//! - A paused schedule has only the runs that are requested, and each request stores one.
-//! - A topic has one schedule of a name, and no request for another topic ends a queue's schedule.
+//! - A paused schedule runs only on request, once for each request.
+//! - A schedule's name is unique within its topic. A request for another topic never deletes a queue's schedule.
 //!
-//! An interval begins again when cluster time goes back.
+//! When cluster time goes back, a schedule's interval starts over.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,14 +37,14 @@ struct DeclaredSchedule {
 pub(super) struct Schedules {
     /// By topic and name.
     by_name: BTreeMap<(Arc<str>, Arc<str>), DeclaredSchedule>,
-    /// The tokens of the requested runs that are stored.
+    /// The tokens of the "run now" requests whose run is stored. Used to detect a run that is stored twice.
     tokens: BTreeSet<u64>,
     runs: u64,
 }
 
 impl Schedules {
-    /// Applies a record to the model of the schedules. Returns true if the record is a schedule operation or belongs to
-    /// one of the `SCHEDULED_QUEUES`.
+    /// Updates the model of the schedules with a record. Returns whether the record concerns schedules: it is an
+    /// operation on a schedule, or its topic is one of the `SCHEDULED_QUEUES`.
     pub(super) fn apply(
         &mut self,
         world: &World,

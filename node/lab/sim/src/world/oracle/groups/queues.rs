@@ -44,8 +44,7 @@ struct Queue {
     /// `ids` maps the offset of every record to its id. `changes` contains the ids of the applied changes.
     ids: BTreeMap<u64, String>,
     changes: BTreeSet<String>,
-    /// A disk was full, so the nodes are allowed to delete the records up to this offset before `keep_done_ms` has
-    /// passed.
+    /// Records up to this offset may be deleted early, before `keep_done_ms` has passed, because a disk was full.
     hurried: u64,
     /// The shortest retention time for done records that was in effect during the current entry. `None` without
     /// `retention: done`.
@@ -57,8 +56,8 @@ struct Records {
     live: BTreeMap<u64, Stored>,
     /// The offsets of the records that the current entry purged.
     purged: BTreeSet<u64>,
-    /// The records that the current entry was allowed to delete because of a limit or a time to live. They can also
-    /// still exist, because a limit deletes done records first.
+    /// The records that the current log entry was allowed to delete because of a limit or a time to live. They need not
+    /// be gone, because deleting done records may have been enough to meet the limit.
     at_risk: BTreeSet<u64>,
 }
 
@@ -119,8 +118,9 @@ impl Queue {
         self.groups.values_mut().for_each(|jobs| jobs.begin_entry(state));
     }
 
-    /// Marks the records beyond `max_records` as deletable, and updates `keep_ms`. Once the queue reaches three
-    /// quarters of `max_records`, done records can be deleted at once.
+    /// Notes which records the nodes may delete because of `max_records`. These are the oldest records in excess of
+    /// that limit. Once the queue is three quarters full, done records may also be deleted at once, so `keep_ms`
+    /// becomes 0.
     fn mark_deletable_records(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
@@ -261,8 +261,8 @@ impl Queue {
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
-            // Skip records that the node cannot delete yet. A record without a key that was stored before `retention:
-            // done` was set can be deleted only when it becomes the topic's oldest record.
+            // Skip records that the node cannot delete yet. A keyless record from before `retention: done` was set has
+            // no row in the topic's table, so it must wait until it is the topic's oldest record.
             let can_go =
                 |at, offset| at == 0 || topic.table().is_some_and(|table| table.get(offset).is_some());
             let (_, offset) = offsets(topic)
@@ -449,7 +449,7 @@ impl Oracle {
         groups.map(|jobs| jobs.open_jobs().count()).sum()
     }
 
-    /// Returns a record that `retention: done` must still delete.
+    /// Describes a record that still exists although `retention: done` should delete it.
     pub(crate) fn leftover(&self) -> Option<String> {
         let inner = self.0.lock();
         let mut all = inner.book.queues.all.iter();

@@ -1,5 +1,5 @@
-//! Checks what the clients ran and were told against the oracle's model of the jobs. Also tells the clients which jobs
-//! are left.
+//! Checks the clients' reports against the oracle's model of the jobs: which steps they ran, and which answers they
+//! got. Also tells the clients which jobs are left.
 
 use wiber_protocol::{
     job::{ChildJob, JobStatus},
@@ -21,13 +21,13 @@ pub(crate) enum Report {
         name: String,
         delivery: u64,
     },
-    /// A handler goes on with this value of a step or data of a signal. `None` stands for a timeout.
+    /// A handler has received a step's value or a signal's data. `value` is `None` after a timeout.
     Value {
         job: (&'static str, u64),
         name: String,
         value: Option<String>,
     },
-    /// A handler has read the children of a complete join.
+    /// A handler has read its child jobs, after its wait for them has ended.
     Children {
         job: (&'static str, u64),
         name: String,
@@ -83,8 +83,8 @@ impl StepOracle {
     fn check_report(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
         let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
         let fault = match report {
-            // A step can run again after its value was stored, if the worker is stale and a later delivery stored the
-            // value. Only a value from an earlier delivery forbids the run.
+            // A step must not run again if an earlier delivery of the job has stored its value. A value from a later
+            // delivery is no fault, because the worker of an outdated delivery can still be running.
             Report::Ran { job, name, delivery } => {
                 let job = find(*job).filter(|job| job.delivery >= *delivery || job.is_over())?;
                 let earlier = job.values.get(name).filter(|(_, stored_by)| stored_by < delivery);

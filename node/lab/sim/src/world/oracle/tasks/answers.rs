@@ -24,7 +24,7 @@ pub(crate) struct SeenAttempt {
     /// The number in the receipt.
     pub delivery: u64,
     pub attempt: u64,
-    /// The worker's name. `None` if the worker possibly joined before the nodes began to store worker names.
+    /// The worker's name. `None` if the worker may have joined before the cluster began to store worker names.
     pub worker: Option<String>,
     /// The outcome that the worker sent. `text` is the result or the error. The answer can be lost before it reaches a
     /// node.
@@ -45,11 +45,11 @@ pub(crate) enum RequestKind {
 struct Request {
     id: String,
     asked: RequestKind,
-    /// Two values from the start of the request: `since` is the index of the last committed entry, and `seen` is the
-    /// number of attempts that workers had seen.
+    /// `since` is the index of the last committed entry when the request began. `seen` is the number of attempts that
+    /// workers had seen by then.
     since: u64,
     seen: usize,
-    /// An upper bound for the log index that any node had applied when the answer arrived.
+    /// When the answer arrived, no node had applied the log beyond this index.
     until: u64,
 }
 
@@ -81,8 +81,8 @@ impl Oracle {
         clients.last_tag
     }
 
-    /// Records the answer to the request `tag`, to be checked later. Call it only once the oracle has read the nodes'
-    /// logs after the answer arrived.
+    /// Records the answer to the request `tag`, to be checked later. Between the answer's arrival and this call, the
+    /// oracle must read the nodes' logs, so that it knows every entry that the answer could reflect.
     pub(crate) fn record_task_answer(&self, tag: u64, record: Option<JobRecord>) {
         let inner = &mut *self.0.lock();
         if let Some(mut request) = inner.tasks.clients.open.remove(&tag) {
@@ -91,7 +91,7 @@ impl Oracle {
         }
     }
 
-    /// Returns the ids of the newest jobs, and of the dead ones.
+    /// Returns the ids of the newest jobs and of all dead jobs.
     pub(crate) fn newest_and_dead_tasks(&self) -> Vec<String> {
         let inner = self.0.lock();
         let jobs = inner.tasks.jobs.iter().rev().enumerate();
@@ -129,8 +129,8 @@ impl Job {
     /// open job.
     fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
         let before = self.ends.range(..=request.since).next_back();
-        // Also allow `Cancelled` if the queue was deleted. If a job ends and its queue is deleted before a wait checks
-        // the job again, the wait reports the deletion instead of the real end.
+        // If the queue was deleted, also allow `Cancelled`. A client that waits for the job may notice the deletion
+        // before it notices how the job really ended.
         let deletion = self
             .deleted_at
             .filter(|index| *index <= request.until)
@@ -235,9 +235,10 @@ impl Tasks {
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault));
         fault.or_else(|| {
-            // Accept incomplete details in two cases. First, a result in the results topic can outlive the job's other
-            // details. Second, a limit can delete a cancelled job's details while its handler still runs. The job then
-            // gets empty details when the handler stops.
+            // Accept incomplete details in two cases:
+            // - Only the job's result is left, because the results topic can keep it longer than the other details.
+            // - A limit deleted a cancelled job's details while its handler still ran. When the handler stopped, the
+            //   job got new, empty details.
             let has_empty_card = end == Some(JobStatus::Cancelled) && record.attempts.is_empty();
             let is_remnant = (record.serial.is_none() || has_empty_card) && job.may_have_gone(request);
             let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;
@@ -247,8 +248,8 @@ impl Tasks {
     }
 }
 
-/// Returns whether a job's details list all attempts that workers saw before the request, and only answers that a
-/// worker gave.
+/// Checks the attempts in a job's details. Returns false if they omit an attempt that a worker saw before the request,
+/// or show an outcome that no worker reported.
 fn attempts_agree(
     job: &Job,
     request: &Request,

@@ -218,8 +218,8 @@ impl Jobs {
         (count, count)
     }
 
-    /// Sets `Cancelled` as the expected end state of each open, redriven job that the purge selects by `before` and
-    /// `key`.
+    /// Expects a purge to cancel each unfinished job that was once dead and then redriven. Applies to the jobs below
+    /// the offset `before`, and if `key` is set, only to those with that key.
     pub(in super::super) fn purge_redriven(&mut self, before: u64, key: Option<&str>) {
         for (_, job) in self.all.range_mut(..before) {
             if job.is_open() && job.letter.is_some() && (key.is_none() || job.key.as_deref() == key) {
