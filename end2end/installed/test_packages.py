@@ -1,7 +1,7 @@
-"""Tries the files in target/package: installs them in temporary folders, and runs their programs.
+"""Tests the packages in target/package: installs them in temporary folders, and runs their programs.
 
-`./dev package` ends with these tests, so they need no root and no network. On Linux, `./dev` names the folder with the
-oldest supported glibc in WIBER_GLIBC.
+The tests must work without root and without a network, because `./dev package` runs them as its last step. On
+Linux, `./dev` sets WIBER_GLIBC to the folder with the oldest supported glibc.
 """
 
 import filecmp

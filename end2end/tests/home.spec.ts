@@ -142,8 +142,8 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
 
-  // If a restarted node is the first to ask for votes, the election replay must have no "silence" step. Retry, because
-  // the replay is correct only after the restarted nodes' events have arrived.
+  // The election's replay must have no "silence" step, because a restarted node was the first to ask for votes. Retry
+  // the check until the events of the restarted nodes have arrived.
   await expect(async () => {
     const { steps } = await newestElection(page.request);
     expect(steps.map(({ label }) => label)).not.toContain('silence');

@@ -39,7 +39,7 @@ pub(crate) struct BatchMessage {
     /// The record is deleted after this many milliseconds.
     #[schemars(range(min = 1))]
     ttl_ms: Option<u64>,
-    /// The record is delivered after this many milliseconds. Excludes `at`, `expect` and `expect_key`.
+    /// The record is delivered after this many milliseconds. Cannot be combined with `at`, `expect` or `expect_key`.
     delay_ms: Option<u64>,
     /// The time of delivery, in microseconds since the Unix epoch.
     #[schemars(with = "Option<f64>", description = "The time of delivery, in Unix seconds.")]
@@ -107,7 +107,7 @@ impl BatchMessage {
     }
 }
 
-/// A stored result of a job. A repeated finish gets the same values.
+/// A stored result of a job. Repeating the request that finishes the job returns the same values.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StoredResult {
     id: String,

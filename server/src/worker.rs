@@ -4,8 +4,8 @@ use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, W
 
 use crate::{messages::Messages, request::ApiError};
 
-/// Returns a `Messages` that identifies itself as the worker from the request parameters `worker`, `worker_version`,
-/// `worker_host` and `steps`. Returns `messages` unchanged if none of them is set.
+/// Makes `messages` identify itself as the worker that the request describes, in the parameters `worker`,
+/// `worker_version`, `worker_host` and `steps`. Returns `messages` unchanged if none of them is set.
 pub(crate) fn messages_for_worker(
     messages: Messages,
     name: Option<String>,

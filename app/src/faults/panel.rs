@@ -1,4 +1,5 @@
-//! The faults of the selected node or link, each with what it would do.
+//! The panel that lists the faults that can be injected into the selected node or link, with a forecast of each fault's
+//! effect.
 
 use leptos::{ev::SubmitEvent, prelude::*};
 use wiber_protocol::status::{Fault, FaultKind};

@@ -1,4 +1,4 @@
-//! Draws the steps and the findings of one run of a scene. Pure functions.
+//! Draws the steps and the results of one run of a demo scene. The functions have no side effects.
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, WINDOWS_MS},

@@ -1,4 +1,4 @@
-//! Draws the axis, and the progress of a group, as HTML.
+//! Draws a group's progress through its topic, and the axis for it, as HTML.
 
 use wiber_api::words::{compact, duration, group_digits};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
@@ -9,7 +9,7 @@ use crate::markup::{Markup, markup};
 /// Minimum distance between two labels of the axis, in percent.
 const TICK_GAP: f64 = 15.0;
 
-/// Returns how long ago a message was published, in its largest unit.
+/// Returns how long ago a message was published, as text with only the largest time unit that fits.
 pub(super) fn age_of(topic: &TopicGroups, offset: u64) -> Option<String> {
     let time = topic.times.iter().find(|time| time.offset == offset)?;
     let age = duration((topic.at_ms - time.at_ms).try_into().unwrap_or(0));

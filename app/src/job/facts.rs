@@ -1,4 +1,4 @@
-//! The line of short facts about a job, with links to the job's parent and to the log.
+//! Renders a line of short facts about a job, with links to the job's parent and to the log.
 
 use leptos::prelude::*;
 

@@ -1,4 +1,5 @@
-//! Computes the lanes of the timeline: one line for each node, whose style shows the node's role over time. Pure.
+//! Computes the lanes of the timeline: one line for each node, whose style shows the node's role over time. The
+//! functions have no side effects.
 
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind, TraceEvent},

@@ -1,29 +1,31 @@
-//! Turns the Lamport times of one diagram into small numbers that keep their order. Pure.
+//! Turns the Lamport times of one diagram into small numbers that keep their order. The functions have no side effects.
 //!
-//! Each number is a Lamport time minus a *base*. A restart makes the Lamport time jump by millions, so a new base starts
-//! after each jump. The new base is chosen so that the numbers continue to rise from their previous value.
+//! Each number is a Lamport time minus a *base*. A restart makes the Lamport time jump by millions, so a new base
+//! starts after each jump. The new base is chosen so that the numbers continue to rise from their previous value.
 
 use wiber_api::words::group_digits;
 
 use super::scale::JUMP_TICKS;
 
-/// Each base is a multiple of this value, so that bases rarely change and a shown number ends in the same digits as its
-/// Lamport time.
+/// The diagram subtracts only multiples of this value from Lamport times. So the subtracted amount rarely changes, and
+/// a shown number ends in the same digits as its Lamport time.
 const BASE_MULTIPLE: u64 = 1_000;
 
-/// A base. The diagram subtracts `value` from each Lamport time from `first` up to the next jump.
+/// Keeps the diagram's numbers small: `value` is subtracted from the Lamport times, starting at the time `first` and
+/// ending where the next `Base` begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
     pub first: u64,
     pub value: u64,
 }
 
-/// The bases of a diagram, in rising order.
+/// The amounts that a diagram subtracts from Lamport times to keep its numbers small, in rising order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Numbering(pub Vec<Base>);
 
 impl Numbering {
-    /// Chooses the bases for the Lamport times `times`, which must be in rising order.
+    /// Chooses what to subtract from the Lamport times `times` to keep the shown numbers small. `times` must be in
+    /// rising order.
     pub fn from_times(times: impl IntoIterator<Item = u64>) -> Self {
         let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
         for first in times {
@@ -39,13 +41,13 @@ impl Numbering {
         Self(bases)
     }
 
-    /// Returns whether any number differs from its Lamport time.
+    /// Returns whether the diagram shows any reduced number instead of the actual Lamport time.
     pub fn is_relative(&self) -> bool {
         self.0.iter().any(|base| base.value > 0)
     }
 
-    /// Returns the number that the diagram shows for a Lamport time. A leading plus sign means that the number is
-    /// relative to a base.
+    /// Returns the diagram's label for a Lamport time: either the time itself, or `+N` for its distance from a base
+    /// time.
     pub fn text(&self, lamport: u64) -> String {
         match self.0.iter().rfind(|base| base.first <= lamport) {
             Some(base) if self.is_relative() => format!("+{}", group_digits(lamport - base.value)),

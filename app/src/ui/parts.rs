@@ -31,7 +31,7 @@ pub(crate) fn link_rel(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
 }
 
-/// Returns a function that follows a link of `pages`, as a click would.
+/// Returns a function that navigates to a URL built by the module `pages`, as a click on a link would.
 pub(crate) fn link_navigator() -> impl Fn(&str) + Clone {
     let navigate = leptos_router::hooks::use_navigate();
     move |href| {
@@ -123,7 +123,7 @@ pub(crate) fn time_or_age_text(live: Live, at_ms: i64, now_ms: i64) -> String {
 /// The note for an answer that is marked as `stale`.
 pub(crate) const UNCONFIRMED: &str = "This may be out of date: the node cannot reach a majority.";
 
-/// Says why the loaded figures are missing or old.
+/// Renders a notice that explains why the page's data is missing or outdated.
 pub(crate) fn stale_note(error: RwSignal<Option<ApiError>>, has_value: Memo<bool>) -> AnyView {
     let live = use_live();
     let text = memo(move || {

@@ -25,9 +25,9 @@ class Rule:
     call: str = ".*"
     theirs: str = ".*"
     ours: str = ".*"
-    # A regular expression. The rule applies only if it occurs in the transcript of the earlier calls.
+    # The rule applies only if this regular expression matches somewhere in the transcript of the earlier calls.
     after: str = ""
-    # A further condition on the values of nats-server and of Wiber.
+    # An extra condition for the rule to apply. It is called with the values from nats-server and from Wiber.
     holds: Callable[[Any, Any], bool] = lambda _theirs, _ours: True
 
     def allows(self, found: Difference, transcript: list[str]) -> bool:

@@ -89,7 +89,7 @@ fn parse(field: &Field, text: &str) -> Option<Value> {
     }
 }
 
-/// Parses a time span into milliseconds. Only zero needs no unit.
+/// Parses a time span into milliseconds. A unit is required, except for `0`.
 pub(crate) fn span_or_zero(text: &str) -> Result<u64, &'static str> {
     if text.trim() == "0" {
         Ok(0)

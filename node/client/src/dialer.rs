@@ -32,8 +32,8 @@ use crate::{
     lost::LostConnections,
 };
 
-/// For this long, the client reuses the last census to decide whether to refuse a node. Otherwise each retry of a
-/// command would run a new census, and open many connections.
+/// How long the client remembers which cluster each of its addresses leads to. It needs this to decide whether to
+/// refuse a node. Without the cache, each retry of a command would ask all addresses again, and open many connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
 
 /// A group member gives up if only nodes of other clusters have answered for this long. The delay gives the nodes of a
@@ -58,8 +58,8 @@ pub(crate) struct OpenedConnection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionPurpose {
     Reads,
-    /// The connection carries commands that change data. The client names the connection, so that it can revoke it
-    /// later.
+    /// The connection carries commands that change data. It gets a name, so that the client can later tell the cluster
+    /// to refuse its remaining commands.
     Changes,
 }
 
@@ -72,7 +72,7 @@ struct CensusVoters {
     /// A node that was removed from the cluster refers clients to other addresses. These are the addresses from the
     /// latest referral.
     referred: Vec<NodeSpec>,
-    /// When the client refused a node of another cluster. Reset to `None` when a node of the client's own cluster
+    /// Since when only nodes of other clusters have answered. Reset to `None` when a node of the client's own cluster
     /// answers.
     stranded_since: Option<Instant>,
 }
@@ -96,12 +96,13 @@ pub(crate) struct Dialer {
     voters: Mutex<CensusVoters>,
     /// The client's cluster. `None` until a node has named one.
     cluster: watch::Sender<Option<ClusterId>>,
-    /// If set, the client's first choice of a cluster must have this id.
+    /// If set, the first cluster that the client connects to must have this id.
     pub(crate) expected: OnceLock<ClusterId>,
-    /// The last census and its time. The lock is held during a census.
+    /// The result and the time of the last poll that asked all addresses for their cluster id. The lock is held during
+    /// a poll.
     last: tokio::sync::Mutex<Option<(Census, Instant)>>,
-    /// Whether a background task is repeating the census. The task runs until a majority of the current addresses
-    /// reports the same cluster.
+    /// Whether a background task keeps asking all addresses for their cluster id. It runs until a majority of the
+    /// current addresses agrees.
     is_confirming: AtomicBool,
     pub(crate) lost: LostConnections,
 }
@@ -137,8 +138,7 @@ impl Dialer {
         }
     }
 
-    /// Sets the nodes that the client uses. A census asks these nodes for their cluster id to decide which cluster the
-    /// client belongs to.
+    /// Sets the nodes that the client uses. Their cluster ids decide which cluster the client belongs to.
     pub(crate) fn set_used_nodes(self: &Arc<Self>, nodes: &[NodeSpec]) {
         let is_changed = std::mem::replace(&mut self.voters().used, nodes.to_vec()) != nodes;
         if is_changed && self.cluster().is_some() {
@@ -146,7 +146,8 @@ impl Dialer {
         }
     }
 
-    /// Sets the nodes that vote in a census even if the client does not use them.
+    /// Sets extra nodes to ask when the client determines which cluster its addresses belong to. They are asked even if
+    /// the client does not otherwise use them.
     pub(crate) fn set_witnesses(&self, nodes: &[NodeSpec]) {
         self.voters().witnesses = nodes.to_vec();
     }
@@ -171,8 +172,8 @@ impl Dialer {
         }
     }
 
-    /// Returns the last known members and the referred addresses. The client looks for the cluster there if none of its
-    /// current nodes serves it.
+    /// Returns the addresses to try if none of the client's current nodes serves its cluster: the last known members,
+    /// and the addresses that nodes have redirected the client to.
     pub(crate) fn fallback_addresses(&self) -> Vec<NodeSpec> {
         let voters = self.voters();
         [&voters.members[..], &voters.referred].concat()
@@ -309,8 +310,8 @@ impl Dialer {
         }
     }
 
-    /// Switches to the cluster that `census` has chosen, if a switch is allowed. Returns whether a majority has
-    /// reported that cluster.
+    /// Switches the client to the cluster that won the poll of its addresses (`census`), if a switch is allowed.
+    /// Returns whether that cluster won with a majority.
     fn apply_census(&self, census: &Census) -> bool {
         let Ok(Some(choice)) = census.choice() else {
             return false;
@@ -331,9 +332,9 @@ impl Dialer {
         choice.is_majority
     }
 
-    /// Repeats the census in the background until a majority reports the same cluster. Without this task, a census runs
-    /// only when a connection is opened. The client could then stay with the wrong cluster for as long as its
-    /// connections last.
+    /// Keeps asking all addresses for their cluster id, in the background, until a majority agrees. Otherwise they
+    /// would be asked only when a connection is opened, and the client could stay with the wrong cluster for as long as
+    /// its connections last.
     fn start_confirming_cluster(self: &Arc<Self>) {
         if !self.is_confirming.swap(true, Ordering::Relaxed) {
             tokio::spawn(repeat_census(Arc::downgrade(self), self.options.keepalive));
@@ -346,8 +347,8 @@ async fn repeat_census(dialer: Weak<Dialer>, pause: Duration) {
         sleep(pause).await;
         let Some(dialer) = dialer.upgrade() else { return };
         let _counting = dialer.last.lock().await;
-        // Clear `is_confirming` before the census, so that an address change during the census starts a new task. The
-        // new task sets the flag again. The `swap` below sees that, and ends this task.
+        // Clear `is_confirming` before polling the addresses, so that an address change during the poll starts a new
+        // task. That task sets the flag again, and the `swap` below then ends this task.
         dialer.is_confirming.store(false, Ordering::Relaxed);
         if dialer.apply_census(&dialer.take_census(None).await)
             || dialer.is_confirming.swap(true, Ordering::Relaxed)

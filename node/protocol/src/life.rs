@@ -26,7 +26,8 @@ pub struct GroupLife {
     pub group: String,
     /// What the group has done with the message, oldest step first.
     pub steps: Vec<LifeStep>,
-    /// Steps up to this cluster time may be forgotten, in Unix milliseconds.
+    /// Steps up to this time might be missing from `steps`, because they are no longer remembered. Cluster time, in
+    /// Unix milliseconds.
     pub forgotten_until_ms: Option<i64>,
     /// This message waits for an earlier message with the same key. This is the offset of that earlier message.
     pub waits_for: Option<u64>,

@@ -53,7 +53,7 @@ pub const TAGGED_FORMAT: u32 = 4;
 pub struct Field {
     /// The name in Rust and in JSON.
     pub name: &'static str,
-    /// The number in the log. It never changes.
+    /// The number that identifies the setting in the log. It never changes.
     pub tag: u8,
     /// The log format that added the setting, or 0 if it is older than [`TAGGED_FORMAT`].
     pub since: u32,
@@ -120,7 +120,7 @@ impl Values {
     }
 }
 
-/// Returns the newest log format of all settings.
+/// Returns the newest log format that any setting needs.
 pub(crate) const fn newest_format() -> u32 {
     table::newest_format(
         GroupPolicy::FIELDS,

@@ -31,7 +31,7 @@ pub struct StreamDefinition {
     /// replicated clock.
     pub duplicate_window_ms: u64,
     pub max_consumers: Option<u64>,
-    /// Whether a subject that has `keep_per_key` messages refuses further ones.
+    /// Whether new messages are refused for a subject that already has `keep_per_key` messages.
     pub refuses_full_subjects: bool,
     /// Whether the stream refuses all messages.
     pub is_sealed: bool,
@@ -48,14 +48,14 @@ pub struct StreamDefinition {
 pub struct StreamRules {
     /// Whether a message is deleted once no consumer needs it.
     pub by_interest: bool,
-    /// Whether the stream switches to measuring message ages in cluster time. A stream that is created in format 3 always
-    /// uses cluster time.
+    /// Whether a stream from an older log format switches to measuring message ages in cluster time. A stream created
+    /// in format 3 always uses cluster time.
     pub by_cluster_time: bool,
-    /// Whether a subject gets a marker when its last message expires.
+    /// Whether the stream publishes a marker message on a subject when the subject's last message expires.
     pub has_markers: bool,
     /// Whether stored messages are also sent to the subscribers of another subject.
     pub republishes: bool,
-    /// Whether the stream has other settings that nodes before format 3 would ignore.
+    /// Whether the stream uses any further setting that needs log format 3. Older nodes would ignore such a setting.
     pub is_extended: bool,
 }
 
@@ -78,7 +78,8 @@ pub struct ConsumerDefinition {
     /// The settings that groups and NATS consumers have in common. In a NATS consumer, `max_deliveries` is 0 for no
     /// limit.
     pub settings: GroupPolicy,
-    /// The subjects to deliver, or the parsed `keys` of a group. An empty list stands for all subjects.
+    /// Which messages to deliver: the subject filters of a NATS consumer, or the `keys` setting of a group. An empty
+    /// list selects all messages.
     pub filters: Vec<Pattern>,
     pub ack_policy: AckPolicy,
     /// The acknowledgement timeouts for the second and later delivery attempts, if they differ from the first timeout.
@@ -118,7 +119,8 @@ pub struct ConsumerStart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
     Done,
-    /// The message is never delivered again. Before log format 3, this never covers earlier messages.
+    /// The message is never delivered again. Before log format 3, this answer affects only this message, even if
+    /// acknowledgements also cover earlier ones.
     Terminate,
     /// The message is delivered again after this many milliseconds.
     Retry(u64),
@@ -177,8 +179,10 @@ pub enum StreamOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ConsumerOp {
-    /// Creates or updates the consumer. For an update in log format 3, `start` is an offset: every message below it
-    /// that matches the old filters has been delivered.
+    /// Creates or updates the consumer.
+    ///
+    /// For an update in log format 3, `start` says how far the consumer had come with its old filters: all matching
+    /// messages below that offset have been delivered.
     Define {
         definition: ConsumerDefinition,
         start: ConsumerStart,
@@ -205,7 +209,7 @@ pub enum ConsumerOp {
 /// The older messages that a message replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollup {
-    /// The messages whose subjects match the new message's subject.
+    /// The new message replaces the earlier messages with a matching subject.
     Subject,
     All,
 }
@@ -217,8 +221,8 @@ pub struct StreamMessage {
     pub header_block: Option<Bytes>,
     /// The message is stored only if the stream's newest message has this id.
     pub expect_id: Option<String>,
-    /// The message is stored only if the newest message that matches the pattern has this offset. 0 means that no
-    /// message must match.
+    /// A pattern and an offset. The message is stored only if the newest message matching the pattern is at that
+    /// offset. Offset 0 requires that no message matches.
     pub expect_subject: Option<(Pattern, u64)>,
     pub rollup: Option<Rollup>,
     /// The message's expiry and schedule fields. A message with this field set needs log format 3.
@@ -230,7 +234,7 @@ pub struct StreamMessage {
 /// A stream-specific reason to refuse a message or a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamRefusal {
-    /// The stream or the consumer has another revision than expected. The sender must read it again.
+    /// The stream or the consumer has changed since the sender read it. The sender must read it again.
     Outdated,
     SubjectsOverlap,
     TooManyStreams,
@@ -238,20 +242,20 @@ pub enum StreamRefusal {
     /// Another consumer of the work queue already receives some of the same subjects.
     FiltersOverlap,
     NoSuchMessage,
-    /// A record without a key can only be deleted from the start of its topic.
+    /// The record has no key, so it can be deleted only when it is the oldest in its topic.
     MessageHasNoKey,
     Sealed,
     WrongLastId,
     MaxMessages,
     MaxBytes,
     MaxMessagesOfSubject,
-    /// A wildcard in an expectation or a rollup covers too many subjects.
+    /// A wildcard matches too many subjects, either in a publish condition (`expect_subject`) or in a rollup.
     WideWildcard,
-    /// A work queue cannot delete records without a key. So it refuses them, and it cannot be created on a topic that
-    /// contains any.
+    /// A work queue needs a key on every record, or it could not delete the record. So it refuses a record without a
+    /// key, and cannot be created on a topic that has one.
     WorkQueueNeedsKeys,
-    /// A new stream cannot adopt a topic that has records if it would change the topic's limits, or if it uses
-    /// retention by interest.
+    /// A new stream cannot take over an existing topic that has records, for one of two reasons: the stream has
+    /// different limits than the topic, or the stream uses retention by interest.
     TopicHasOtherLimits,
 }
 
@@ -282,7 +286,7 @@ impl ConsumerDefinition {
         self.settings.order == Order::Key
     }
 
-    /// Returns whether a dead letter keeps its key locked.
+    /// Returns whether a job's key stays locked after the job has become a dead letter.
     pub fn holds(&self) -> bool {
         self.settings.on_exhausted == OnExhausted::Hold
     }

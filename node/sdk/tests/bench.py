@@ -1,4 +1,6 @@
-"""For `./dev bench`: one process adds jobs one by one, or runs them in 64 threads. Prints the seconds that they took."""
+"""One process of `./dev bench`. It either adds jobs one by one, or runs them in 64 threads. Prints the elapsed
+seconds.
+"""
 
 import importlib
 import itertools

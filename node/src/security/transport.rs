@@ -15,7 +15,8 @@ use super::Access;
 /// confirmation, because in TLS 1.3 the client's handshake completes before the server has checked the client's
 /// certificate.
 pub(super) const ACCEPTED: u8 = 1;
-/// A failure is forgotten if it does not recur within this time, for example because the node was removed.
+/// A certificate failure is forgotten unless it recurs within this time. So a removed node's failure is not reported
+/// forever.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Frames over TLS.

@@ -32,7 +32,7 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Converts a record that cleaning has copied. Returns `None` for a delayed record, which has no offset yet.
+    /// Converts a copy of a record, made by log cleaning. Returns `None` for a delayed record, which has no offset yet.
     pub fn from_copy(copied: Copied) -> Option<Self> {
         (copied.offset > 0).then_some(Self {
             offset: copied.offset,

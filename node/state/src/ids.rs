@@ -70,14 +70,17 @@ impl MessageIds {
         self.long.forget(now.format.expiries_per_entry(), before_ms);
     }
 
-    /// Estimates the cost of saving the ids that were added or changed in the growing segment.
-    /// [`crate::State::is_segment_full`] sums this and the costs of the state's other parts.
+    /// Estimates the cost of saving the message ids that have changed since the last index segment was sealed. This is
+    /// one of the costs that [`crate::State::is_segment_full`] adds up.
     pub(crate) fn sealing_cost(&self) -> usize {
         self.long.by_age.changed_count() / 2 + self.added / 8
     }
 
-    /// Collects the id changes to save with the index segment that is being sealed, and starts tracking anew. Returns
-    /// `(ids added to the dedup window, changes to the ids of streams with a longer window)`.
+    /// Returns how the remembered message ids have changed since the last call, to be saved with the index segment that
+    /// is being sealed.
+    ///
+    /// The first value lists the ids added to the normal deduplication window. The second has the changes for streams
+    /// with a longer window.
     pub(crate) fn seal(&mut self) -> (Vec<RememberedId>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));
         (added.collect(), self.long.by_age.take_changes())

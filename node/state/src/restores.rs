@@ -45,7 +45,7 @@ pub(crate) struct Restore {
     pub begun: Begun,
     /// The sequence number expected for the restore's next record. A record with a lower number is a repeat.
     pub next: u64,
-    /// The topics of the restore. For a queue, the value is the number of its register.
+    /// The topics being restored. For a queue, the value is the number under which the states of its jobs are stored.
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
     /// The pieces of the encoded [`FinalPart`] that have arrived so far.
     pub staged: Vec<Bytes>,
@@ -79,7 +79,7 @@ impl Restores {
         Some(self.open.get(&token)?.begun)
     }
 
-    /// Returns the token of the unfinished restore that has this topic.
+    /// Returns the token that identifies the unfinished restore of `topic`, if there is one.
     pub(crate) fn token_for_topic(&self, topic: &str) -> Option<u64> {
         self.open
             .iter()

@@ -104,12 +104,12 @@ impl<T> MaybeDecoded<T> {
     }
 }
 
-/// What one index segment adds to a [`SavedState`].
+/// The changes that one index segment makes to a [`SavedState`].
 pub struct SegmentChanges {
     checkpoint: MaybeDecoded<Checkpoint>,
     cut: (Option<LogId>, Option<u64>),
     consumers: Changes<Key, MaybeDecoded<Arc<Consumer>>>,
-    /// The segment's delta without its consumers, which are in the field `consumers`.
+    /// The segment's changes, except those to consumers, which are in `consumers`.
     delta: Delta,
 }
 
@@ -184,8 +184,8 @@ impl SavedState {
     /// Adds the changes of the next segment. After an error, the caller must discard `self`.
     pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
         self.checkpoint = changes.checkpoint;
-        // Keep whichever cut is newer. Usually that is the segment's cut. But if the log was cut again after this
-        // segment was saved, the cut from the snapshot is newer.
+        // Keep the newer `cut`, the point up to which the log was truncated. Usually the segment has the newer one. The
+        // snapshot has it if the log was truncated again after this segment was saved.
         if changes.cut.0 >= self.cut.0 {
             self.cut = changes.cut;
         }
@@ -221,7 +221,8 @@ impl SavedState {
         State::from_delta_sum(limits, checkpoint, ids, sum, segments)
     }
 
-    /// Returns the snapshot for a cut at the end of the last segment, see [`Snapshot::at_cut`].
+    /// Returns the snapshot that lets the log be truncated up to the end of the last added segment. See
+    /// [`Snapshot::at_cut`].
     pub fn into_cut(self, ids: Vec<RememberedId>, cut_entry: Option<u64>) -> Result<Snapshot, DecodeError> {
         let (checkpoint, mut sum) = self.finish()?;
         sum.cut = checkpoint.applied.map(|at| at.index);

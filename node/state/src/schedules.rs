@@ -51,7 +51,7 @@ pub struct Schedules {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct TopicScheduleKeys {
     keys: BTreeSet<Arc<str>>,
-    /// Maps the offset of each remembered run to the key of its schedule.
+    /// Finds a schedule's key by the offset of a message that one of its recent runs has published.
     by_offset: BTreeMap<u64, Arc<str>>,
 }
 
@@ -81,7 +81,7 @@ impl Schedules {
         self.by_name.get(name)
     }
 
-    /// Returns the schedule `name` of `topic`, whether it belongs to the queue or to the cluster.
+    /// Returns the schedule `name` that publishes to `topic`. Finds both a queue's own schedules and cluster-wide ones.
     pub fn in_topic(&self, topic: &str, name: &str) -> Option<&ScheduleState> {
         self.by_name.get(&self.find_key(topic, name)?)
     }

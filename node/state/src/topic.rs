@@ -56,12 +56,12 @@ pub struct Topic {
     /// record, or when a record's own time to live expires. These two kinds of deletion only leave a gap, so they never
     /// end a subscription.
     pub log_start_offset: u64,
-    /// The index of the last log entry with a record of the topic.
+    /// The index of the last log entry that contains a record of the topic.
     pub last_log_index: u64,
-    /// The index of the log entry that created this topic, with offsets starting at 1. Earlier entries with the same
-    /// topic name belong to a deleted topic. Always 0 in log format 1.
+    /// The index of the log entry that created this topic and started its offsets at 1. Earlier entries that name the
+    /// topic belong to a deleted topic of the same name. Always 0 in log format 1.
     pub created_index: u64,
-    /// The records that have no row in the table, oldest first.
+    /// The records without a key or a time to live, as ranges of consecutive offsets, oldest first.
     spans: VecDeque<Span>,
     span_records: u64,
     span_bytes: u64,
@@ -84,16 +84,15 @@ struct RareFields {
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
-    /// The new locations of untracked records (records stored in spans) after cleaning has copied them, oldest first.
+    /// Where log cleaning has copied the records without a key or a time to live, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// The part of the cluster's total downtime that does not count towards the age of this topic's records. It is the
-    /// total downtime at the moment when the topic switched to cluster time. `None` if the topic does not use cluster
-    /// time.
+    /// The cluster's total downtime at the moment when this topic switched to cluster time. Only later downtime adds to
+    /// the age of its records. `None` if the topic does not use cluster time.
     ///
     /// The topic's clock is `replicated clock + total downtime - uncounted_ms`. An import makes `uncounted_ms`
-    /// negative, which sets the clock ahead, so that imported records can be older than the cluster.
+    /// negative. That sets the clock ahead, so that imported records can be older than the cluster.
     uncounted_ms: Option<i64>,
 }
 
@@ -147,9 +146,10 @@ impl Topic {
         self.rare.as_ref().map_or(0, |rare| rare.generation)
     }
 
-    /// Returns the scope that separates this topic's message ids from others in the dedup window. A recreated topic
-    /// gets a new scope, even if the state has forgotten the deleted topic. So ids sent to the deleted topic do not
-    /// count as duplicates. The scope is 0 in log format 1.
+    /// Returns the namespace of this topic's message ids, for detecting duplicates. Always 0 in log format 1.
+    ///
+    /// A recreated topic gets a new namespace, even if the state has forgotten the deleted topic. So ids that were sent
+    /// to the deleted topic do not count as duplicates.
     pub(super) fn id_scope(&self) -> u64 {
         self.created_index.rotate_left(24) ^ self.generation()
     }

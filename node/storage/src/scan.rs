@@ -200,12 +200,15 @@ pub(crate) fn scan_frames(
     Ok(scanned)
 }
 
-/// Finds where a scan can continue after it has stopped at a damaged, purged entry. Returns the next valid frame header
-/// after `scanned`, with its position. If the damaged frame's header is intact and only its entry is damaged, that same
-/// header is returned.
+/// Lets a scan skip damage in an entry that is already purged. Returns the next valid frame header after `scanned`,
+/// with its position. This can be the damaged entry's own header, if that is intact.
 ///
-/// Returns `None` if the damaged entry is not purged. Also returns `None` if no valid header follows, if its frame is
-/// incomplete, or if its index does not fit the scan.
+/// Returns `None` if:
+///
+/// - the damaged entry is not purged,
+/// - no valid header follows,
+/// - the header's frame is incomplete, or
+/// - the header's index does not fit the scan.
 fn header_after_purged_damage(
     window: &mut BufferedFile,
     seed: FrameSeed,

@@ -287,8 +287,8 @@ impl Peer {
         Some(self.offset(now.mono_ns)?.shifted(apart_ns).widened(reading_ns))
     }
 
-    /// Returns the peer's cluster time minus this node's monotonic time. Returns `None` if the peer does not currently
-    /// promise to keep its clock model.
+    /// Returns the peer's cluster time minus this node's monotonic time. Returns `None` unless the peer has recently
+    /// promised that its cluster time stays on the announced course.
     pub fn steady_model(&self, now_ns: i64) -> Option<Interval> {
         let heard = self.heard.filter(|_| self.is_fresh(now_ns))?;
         let AnnouncedCourse {
@@ -336,8 +336,8 @@ impl Peer {
         self.phi.phi_at(now_ns, self.heard?.next_after_ns)
     }
 
-    /// Returns φ, but does not count `starved_ns` as the peer's silence. `starved_ns` is how long this process did not
-    /// run since the peer's last message.
+    /// Returns φ, the failure detector's suspicion of the peer, without blaming the peer for pauses of this process.
+    /// `starved_ns` is the total length of those pauses since the peer's last message.
     pub fn suspicion_excluding_pause(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
         self.phi
             .phi_excluding_pause(now_ns, self.heard?.next_after_ns, starved_ns)

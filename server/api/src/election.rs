@@ -29,9 +29,9 @@ pub struct ElectionStory {
     pub result: ElectionResult,
     /// One sentence: who won and why.
     pub headline: String,
-    /// The time at which a node first acted. Until then, the nodes waited for their leader.
+    /// How long the nodes waited for their leader before the first one acted.
     pub silence_us: i64,
-    /// The time at which the election ended. Later steps describe what followed.
+    /// How long the election took, from its first step. Steps after this time describe what followed the election.
     pub took_us: i64,
     pub steps: Vec<ElectionStep>,
 }
@@ -89,6 +89,6 @@ pub enum ElectionRole {
 pub struct ElectionArrow {
     pub from: String,
     pub to: String,
-    /// Whether no reaction to the message was recorded during the election.
+    /// True if the message seems to be lost: the trace of the election shows no reaction to it.
     pub lost: bool,
 }

@@ -88,8 +88,8 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Returns the body to store. Outside conversations, a text gets the prefix `<sender>: ` only if it would otherwise be
-    /// misread. For example, `42` would be read as JSON.
+    /// Returns the body to store. In a conversation, a text always gets the prefix `<sender>: `. In other topics, it
+    /// gets the prefix only if it would be misread without it, as the text `42` would be read as JSON.
     pub(super) fn body(&self, sender: &str, topic: &str) -> Vec<u8> {
         let is_misread = || Payload::from_record_body(self.bytes(), topic, Some(sender)).1 != *self;
         match self {
@@ -125,7 +125,8 @@ pub(super) fn id_prefix(user: &str) -> String {
     format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
 }
 
-/// Returns a record as users see it. Only the backend can see the record's key and its other headers.
+/// Converts a record to the form that users receive. It omits the record's key and all headers but the sender, which
+/// are for the backend only.
 pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
     let body = record.body().unwrap_or_else(|error| {
         tracing::error!(%error, record.topic, record.offset, "delivering a record as the text that its node has sent");

@@ -242,7 +242,8 @@ fn end_subscriptions(channel: &Arc<str>, listeners: &Listeners, ending: Unsubscr
     }
 }
 
-/// Prepares JSON from another process for embedding in a frame. Any other text becomes a JSON string.
+/// Makes text from another process safe to embed in a JSON frame. Valid JSON stays JSON; other text becomes a JSON
+/// string.
 fn to_embeddable_json(json: &str) -> Vec<u8> {
     Payload::from_record_body(json.as_bytes(), "", None)
         .1

@@ -13,7 +13,7 @@ use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
 
 use super::stage::Stage;
 
-/// The number of messages before the kill. `TOTAL_MESSAGES` is the total number.
+/// The number of messages that are published before the kill. `TOTAL_MESSAGES` also counts those after it.
 const MESSAGES_BEFORE_KILL: u64 = 3;
 const TOTAL_MESSAGES: u64 = 8;
 /// The figure shows at most this many entries that the node found on its disk, and at most this many that it fetched.

@@ -8,7 +8,7 @@ use wiber_protocol::status::{EntryMark, NodeStatus};
 
 use super::{Outcome, has_entry, violation};
 
-/// Beyond this number of entries, the oldest one is forgotten.
+/// Maximum number of remembered log entries. The oldest entry is forgotten first.
 const ENTRIES_KEPT: usize = 4_096;
 
 /// The first report of each committed entry, and the nodes that have reported the entry.
@@ -20,9 +20,8 @@ impl CommittedEntries {
         while self.0.len() > ENTRIES_KEPT {
             self.0.pop_first();
         }
-        // Compare entries only if the node's log contains its last applied entry, because the log is then committed up
-        // to there. After a snapshot, the log may lack that entry and still hold uncommitted entries below the applied
-        // index.
+        // Skip a node whose log lacks its last applied entry, which can happen after a snapshot. Its log may then hold
+        // uncommitted entries below the applied index, and those must not be compared.
         if !status
             .audit
             .is_some_and(|audit| has_entry(status, status.applied_index, audit.applied_term))

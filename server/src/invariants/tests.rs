@@ -172,7 +172,7 @@ fn a_commit_needs_a_majority_of_disks() {
         &[status_at(1, 9), as_leader_of(status_at(2, 5), 2)],
         &[OnMajority],
     );
-    // These are no violations: a slow disk, outdated reports, and new voters.
+    // None of these counts as a violation: a slow disk, outdated reports, or new voters.
     check_violations(&[unflushed(1), status_at(2, 9), status_at(3, 9)], &[]);
     check_violations(&[status_at(1, 9), status_at(2, 5), status_at(3, 6)], &[]);
     check_violations(

@@ -33,8 +33,8 @@ pub(super) const CLUSTER_ID_RULE: TextRule = ("the id from the event `connected`
 #[derive(Clone, Default)]
 pub(super) struct Origin {
     pub cluster: Option<String>,
-    /// A log index from the time when the client's offsets were valid for the topic. 0 if the client has never seen the
-    /// topic.
+    /// An index in the cluster's log, from when the client last saw the topic. It tells whether the client's offsets
+    /// are still valid. 0 if the client has never seen the topic.
     pub log_index: u64,
 }
 
@@ -130,8 +130,9 @@ impl Resumption {
         self.messages.reader(&self.subscribe.clone().start(self.start))
     }
 
-    /// Returns the frames to send for `frame`, or `None` if the cluster was replaced. Once `is_checked` is true, the reader
-    /// itself detects when the topic's offsets restart.
+    /// Returns the frames to send for a frame that is not a record, or `None` if the cluster was replaced.
+    ///
+    /// `is_checked` is true once the reader can detect by itself that the topic's offsets have restarted.
     async fn process_notice(
         &mut self,
         mut frame: Box<Frame>,
@@ -187,11 +188,10 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Updates `origin`, so that the client's position refers to the topic that `end` describes.
+    /// Makes the client's position refer to the current version of the topic, which `end` describes.
     ///
-    /// Returns a gap if the client resumed by Lamport time and delivery starts right after deleted records. It is
-    /// unknown whether the client really missed those records, because nodes do not keep the Lamport times of deleted
-    /// records.
+    /// Returns a gap if the client resumed by Lamport time and delivery starts right after deleted records. The client
+    /// might not really have missed them, but nodes cannot tell: they do not keep the Lamport times of deleted records.
     fn adopt_topic(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);

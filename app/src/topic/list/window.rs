@@ -54,8 +54,8 @@ impl Window {
                 page.rows,
             );
             self.loaded = self.loaded.start.min(page.loaded.start)..self.loaded.end.max(page.loaded.end);
-            // Apply the topic's offset range again, because the page may have been read before a purge that the window
-            // has already seen.
+            // Drop the page's messages that have been purged since it was read. The window may already know of that
+            // purge.
             self.set_stored(page.stored);
             match self.rows.len().saturating_sub(MAX_ROWS) {
                 0 => {}

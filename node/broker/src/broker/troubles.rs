@@ -36,8 +36,8 @@ const SAMPLED_LANES: usize = 1_000;
 
 /// Counts the jobs that were lost before this node started, so that they are not reported as new losses.
 ///
-/// Call this before the first round of sampling. Records that expired during an outage are deleted as soon as there is
-/// a leader, and must be reported as new losses. A count taken at the first round would wrongly include them.
+/// Call this at startup, not at the first check of the groups. By then, a leader may have deleted records that expired
+/// during an outage, and those are new losses.
 fn earlier_losses(replica: &Replica) -> Losses {
     let state = replica.state.read();
     let losses = state
@@ -120,8 +120,8 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
     })
 }
 
-/// Subtracts the jobs of paused lanes from the waiting count. Also finds the lane with the most waiting jobs, and
-/// records in `facts` the limit that blocks it.
+/// Updates `facts` for the group's lanes. Jobs in paused lanes no longer count as waiting. If a limit blocks the lane
+/// with the most waiting jobs, notes that limit.
 fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
     facts.in_paused_lanes = facts
@@ -146,8 +146,10 @@ fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     facts.held_by = facts.held_by.or(why.filter(is_limit));
 }
 
-/// Reads publish times from the log, and fills in two values for each group: the age of its oldest job, and how long
-/// its last started job had waited. Begins at `samples[first]`, and returns the index where the next round should
+/// Sets two values in each group's sample: the age of the oldest job, and how long the most recently started job had
+/// waited. Both need publish times, which are read from the log.
+///
+/// One call has a limited budget. It begins at `samples[first]`, and returns the index where the next call should
 /// begin.
 async fn read_publish_times(
     replica: &Replica,
@@ -196,9 +198,9 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // Do not report jobs that were lost before this node started as new losses. Normally, `earlier` has already
-        // counted them. If the node started without groups, count them now instead: catching up could have loaded the
-        // cluster's whole history, including old losses.
+        // Report only jobs that are lost after this node's start. `earlier` counts the older losses. It is `None` if
+        // the node started without groups. In that case count now, because catching up may have loaded the cluster's
+        // whole history.
         let mut watch = TroubleDetector::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.watch_applied(), 0);
         loop {

@@ -1,4 +1,4 @@
-//! Reads the records that were delivered to a group member or to a pull.
+//! Reads the records of jobs that were assigned to a group member or to a pull request.
 
 use std::{io, sync::Arc};
 
@@ -17,8 +17,8 @@ use wiber_state::{
 use super::{ReceiptText, Receipts};
 use crate::{read::fetch::FetchError, replica::Replica};
 
-/// A callback that must run when a page of jobs is sent to the client. From then on, the delivery attempts of these
-/// jobs count.
+/// A callback that must run when a page of jobs is sent to the client. Only then does each job's delivery count as an
+/// attempt.
 pub type OnSend = Box<dyn FnOnce() + Send + Sync>;
 
 /// A delivered record.
@@ -28,7 +28,7 @@ pub struct Job {
     pub attempt: u32,
     pub receipt: ReceiptText,
     pub ack_timeout_ms: u64,
-    /// The group's backoff after this attempt.
+    /// How long the job waits for its retry if this attempt fails.
     pub backoff_ms: Option<u64>,
     /// Whether this is the last attempt, so that the job is dead if the attempt fails.
     pub is_last: bool,

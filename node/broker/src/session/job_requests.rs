@@ -63,7 +63,7 @@ impl Session {
         *self.memory.worker.lock() = Some(Arc::new(worker));
     }
 
-    /// Returns the answer to an enqueue of `id`, or `None` if the outcome is a refusal.
+    /// Converts the outcome of enqueuing the job `id` into the client's answer. Returns `None` if the job was refused.
     pub fn enqueue_answer(&self, queue: &str, id: &str, outcome: PublishOutcome) -> Option<Enqueued> {
         let mut answer = Enqueued::default();
         id.clone_into(&mut answer.id);
@@ -257,8 +257,8 @@ impl Session {
             filter.state.map_or("any", JobStatus::word)
         ));
         let steer = async {
-            // A filter with only a unique name identifies a single job, so treat it like a job id: allow the job's
-            // owner to cancel the job with this filter.
+            // A job's owner may cancel it through a filter that sets only `unique`. Like a job id, such a filter
+            // identifies a single job.
             let mut only_name = JobFilter::default();
             only_name.unique = Some(filter.unique.clone().unwrap_or_default());
             let owners_may = steering == Steering::Cancel && *filter == only_name;

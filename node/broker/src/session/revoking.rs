@@ -25,11 +25,11 @@ pub enum RevokeError {
 }
 
 impl Session {
-    /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if the
-    /// connection already has a name.
+    /// Names the connection, so that the client can later revoke it (make the cluster refuse its changes). Returns
+    /// `false` and changes nothing if the connection already has a name.
     ///
-    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. If it is `None`, this node's
-    /// applied index is used. The client must then wait for the reply to this request before it sends a change.
+    /// `opened_index` is the client's value for [`Sender::opened_index`]. Without it, this node's applied index is
+    /// used, and the client must wait for the reply to this request before it sends a change.
     pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
         let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
         let sender = Sender {
@@ -49,9 +49,8 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
-        // Skip the revocation if the log format is too old for revocations. A revocation must not trigger a format
-        // switch. Before skipping, check again after a strong read, because this node might not have applied a recent
-        // switch yet.
+        // Do nothing if the log format is too old for revocations, because a revocation must not cause a format
+        // upgrade. First confirm the format with a strong read: this node might not have applied a recent upgrade yet.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {
             replica.await_read_index().await.map_err(AccessError::from)?;

@@ -155,8 +155,8 @@ impl Messages {
 
     fn parse_delivery(&mut self, received: ReceivedMessage) -> anyhow::Result<Message> {
         let parts: Vec<_> = received.reply.split('.').collect();
-        // The reply subject has a short form with 9 parts and a longer form. The longer form has two extra parts before
-        // the stream: a domain and an account.
+        // Skip to the numbers in the reply subject. Its short form has 9 parts. The long form has two more before the
+        // numbers: a domain and an account.
         let numbers = parts
             .iter()
             .skip(if parts.len() == 9 { 5 } else { 7 })

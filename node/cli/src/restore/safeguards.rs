@@ -35,11 +35,11 @@ impl Deletions {
         }
     }
 
-    /// Checks the topic `name` at the restored moment. If the topic was deleted before that moment, this fails, or only
-    /// warns if the topic has been used again since. Checking that the topic exists is not enough, because workers
-    /// declare a deleted queue again.
+    /// Refuses to restore the topic `name` from a moment after it was deleted. If the topic had received new messages
+    /// by that moment, only warns. It is not enough that the topic existed again, because workers recreate a deleted
+    /// queue by themselves.
     ///
-    /// With `replaces`, it also fails if the topic is empty at that moment.
+    /// With `replaces`, also refuses a topic that was empty at that moment.
     pub(super) fn check(&self, state: &State, name: &str, replaces: bool) -> anyhow::Result<()> {
         let (topic, has_delayed) = (state.topics.existing(name), state.delayed.count_in(name) > 0);
         if let Some(&(index, time_us)) = self.0.get(name) {
@@ -62,8 +62,8 @@ impl Deletions {
     }
 }
 
-/// Deleting a queue leaves its dead-letter and result topics in the cluster. Allows the restore to replace each of
-/// these topics if the backup contains the topic's newest record.
+/// Lets the restore replace the dead-letter and result topics that a deleted queue has left in the cluster. A topic may
+/// be replaced only if the backup contains its newest record.
 pub(super) async fn compare_leftovers(
     nodes: &[NodeSpec],
     export: &mut Export,

@@ -56,7 +56,8 @@ fn a_blocked_runtime_keeps_its_job_and_never_starts_one_that_went_to_another_wor
     });
     cluster.ok("pub q a");
     assert_eq!(started.recv_timeout(TIMEOUT).unwrap(), "first a Some(1)");
-    // Wait before publishing `b`. The worker's confirmation of `a` stays valid for a moment, and would also cover `b`.
+    // Wait before publishing `b`. The worker has just confirmed that it is running `a`, and for a moment that
+    // confirmation would count for `b` too.
     assert!(started.recv_timeout(Duration::from_millis(500)).is_err());
     cluster.ok("pub q b");
     await_count(&cluster, "running", 2);
@@ -113,7 +114,7 @@ fn a_handler_that_cannot_be_stopped_keeps_its_unique_name() {
             "jobs add q x --id after-{name} --unique {name} --on-duplicate replace"
         ));
     }
-    // This job is due after the deadlines of the first two.
+    // Wait until the first two jobs are past their deadlines, by awaiting a job that is due later.
     cluster.ok("jobs add q x --delay 4s --wait --timeout 1m");
     release.set(()).unwrap();
     for name in ["cancelled", "overrun"] {

@@ -64,14 +64,15 @@ pub struct Worker {
     holds: bool,
     parallel: u32,
     max_run: Duration,
-    /// Whether the worker applies its own default retry delays, because the group had no backoff when the worker
-    /// started. If a job's delivery reports that the group has a backoff now, the worker skips its own delays for that
-    /// job. Nodes of earlier releases never report this.
+    /// Whether the worker chooses retry delays itself, because the group had no backoff when the worker started.
+    ///
+    /// If the group gets a backoff later, each delivered job says so, and the group's backoff applies to that job.
+    /// Nodes of earlier releases do not send this information.
     has_own_backoff: bool,
     /// This token is cancelled when the worker stops accepting jobs.
     drain: CancellationToken,
-    /// Counts the stuck jobs: each job whose handler cannot be stopped subscribes to this channel. A stopping worker
-    /// abandons the stuck jobs once all other jobs have ended.
+    /// Counts the jobs whose handlers cannot be stopped: each of them subscribes to this channel. A stopping worker
+    /// abandons these jobs once all others have ended.
     stuck: watch::Sender<()>,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
@@ -140,8 +141,10 @@ impl Worker {
         }
     }
 
-    /// Sets whether the node extends the deadlines of running jobs, for up to [`Self::max_run`], so that a handler may block
-    /// its thread. The default is true. With false, a blocked or frozen process loses its jobs at their deadlines.
+    /// Sets whether the node keeps extending the deadlines of running jobs, for up to [`Self::max_run`]. The default is
+    /// true, which makes it safe for a handler to block its thread.
+    ///
+    /// With false, a blocked or frozen process loses its jobs at their deadlines.
     pub fn hold(self, holds: bool) -> Self {
         Self { holds, ..self }
     }
@@ -242,7 +245,7 @@ impl Worker {
         }
     }
 
-    /// Reports an event of the member. Fails if the event says that the membership has ended.
+    /// Reports an event of this worker's group membership. Fails if the event says that the membership has ended.
     fn report_member_event(&self, event: MemberEvent) -> Result<(), WorkError> {
         match event {
             MemberEvent::Joined { node } => (self.report)(WorkerEvent::Joined(node)),

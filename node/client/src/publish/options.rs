@@ -56,7 +56,8 @@ impl Publish {
         self
     }
 
-    /// Replaces key, tombstone, key expectation, time to live and delay at once.
+    /// Sets all options at once: key, tombstone flag, expected offset of the key, time to live and delay. Earlier
+    /// values are replaced.
     #[must_use]
     pub fn options(mut self, options: PublishOptions) -> Self {
         self.options = options;

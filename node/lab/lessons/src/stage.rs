@@ -246,7 +246,8 @@ impl Stage {
         self.add_caption(sentence.into(), None)
     }
 
-    /// Reads from a node, and adds the last step. Fails unless the client's answers show exactly the `expected` harm.
+    /// Ends the lesson with a read from `node` and a last caption. Fails unless the broken guarantee that the client
+    /// has observed is exactly `expected` (`None` for none).
     pub(crate) async fn read_and_conclude(
         &mut self,
         node: Node,

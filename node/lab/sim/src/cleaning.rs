@@ -21,7 +21,7 @@ enum CleaningPhase {
     LastChunk,
     CutAppended,
     CutCommitted,
-    /// The snapshot at the cut is on disk, but the log before the cut is not deleted yet.
+    /// The snapshot is on disk, but the log entries that it replaces are not deleted yet.
     SnapshotWritten,
 }
 
@@ -70,8 +70,8 @@ pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
         .ok()
 }
 
-/// Requests an erasure, and checks that every serving node then deletes all earlier log entries from its disk. The
-/// cluster must be healed first.
+/// Asks the cluster to erase its old log, as `wiber clean` does. Checks that every serving node then deletes all
+/// earlier log entries from its disk. Call this only after all faults have been healed.
 pub(crate) async fn check_erasure(cluster: &Cluster) {
     let Some(index) = erase(cluster).await else { return };
     let is_done = || {

@@ -1,6 +1,6 @@
 //! The names and constants that the oracle shares with the clients of topics with settings.
 
-/// Keeps the newest records of each key.
+/// A topic that keeps the newest records of each key.
 pub(crate) const TABLE_TOPIC: &str = "own.set.table";
 
 /// Has `max_bytes` and `max_records`.
@@ -9,16 +9,16 @@ pub(crate) const SIZE_LIMITED_TOPIC: &str = "own.set.bounded";
 /// Has `max_age`.
 pub(crate) const MAX_AGE_TOPIC: &str = "own.set.aging";
 
-/// Is deleted and created again, with and without settings.
+/// A topic that is deleted and created again, with and without settings.
 pub(crate) const RECREATED_TOPIC: &str = "own.any.reused";
 
 /// Has no settings, so the cluster's retention applies.
 pub(crate) const NO_SETTINGS_TOPIC: &str = "own.any.bare";
 
-/// Keeps its few records for ever, so cleaning copies them again and again.
+/// A topic that keeps its few records forever, so log cleaning copies them again and again.
 pub(crate) const CHAT_TOPIC: &str = "dm:ada:bob";
 
-/// The topics that the format 2 clients use. Only these topics have gaps in their offsets.
+/// The topics of the clients that use features of log format 2. Only these topics have gaps in their offsets.
 pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
     TABLE_TOPIC,
     SIZE_LIMITED_TOPIC,
@@ -36,7 +36,7 @@ pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
 pub(crate) const TASKS: &str = "tasks";
 /// The queues whose jobs have steps and children. The producer uses the first.
 pub(crate) const FLOW_QUEUES: [&str; 2] = ["flows", "parts"];
-/// One queue for each pair of features in a simulation.
+/// The simulation tests features in pairs, and each pair gets one of these queues.
 pub(crate) const PAIRS: [&str; 11] = [
     "pair0", "pair1", "pair2", "pair3", "pair4", "pair5", "pair6", "pair7", "pair8", "pair9", "pair10",
 ];
@@ -48,5 +48,6 @@ pub(crate) const JOBS: &str = "work.jobs";
 pub(crate) const SCHEDULE_RUNS_TOPIC: &str = "work.runs";
 /// Two queues without workers. Both have a schedule with the same name.
 pub(crate) const SCHEDULED_QUEUES: [&str; 2] = ["cron.a", "cron.b"];
-/// The topic for the numbered calls. It has no records, only a group: call N sets the group's `max_deliveries` to N.
+/// A topic that tracks which numbered call was applied last. Call N sets `max_deliveries` of the topic's group to N.
+/// The topic has no records.
 pub(crate) const CALL_COUNTER_TOPIC: &str = "once.calls";

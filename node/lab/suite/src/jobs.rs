@@ -28,7 +28,7 @@ enum TimeMeaning {
     StepRate,
     /// Like `Rate`, with a target: Wiber should reach this multiple of the rate of `BullMQ`.
     RateAbovePeer(f64),
-    /// The time is the median delay of the results.
+    /// The time is the median delay until a job's result arrives.
     Lateness,
 }
 
@@ -44,7 +44,7 @@ struct Measured {
     processor_us: f64,
 }
 
-/// Times the loads on one system.
+/// Times the benchmark's workloads on one of the compared systems.
 struct Round<'a> {
     system: &'a str,
     processor_time: &'a dyn Fn() -> Duration,

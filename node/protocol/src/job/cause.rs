@@ -107,7 +107,8 @@ fn first_exception_in_group<'a>(lines: &[&'a str]) -> Option<Vec<&'a str>> {
     member.iter().any(|line| has_words(line)).then_some(member)
 }
 
-/// Returns the line that begins with the kind, with or without its module.
+/// Returns the index of the first line that begins with the error type `kind`. Ignores module prefixes of the type's
+/// name.
 fn find_line_with_kind(lines: &[&str], kind: &str) -> Option<usize> {
     lines.iter().position(|line| {
         error_type_name(line).is_some_and(|name| last_path_segment(name) == last_path_segment(kind))

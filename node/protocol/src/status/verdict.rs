@@ -37,13 +37,13 @@ pub enum Outlook {
 }
 
 impl Outlook {
-    /// Returns whether the leader, if there is one, lacks the answers of a majority.
+    /// Returns whether the leader is cut off from the majority, or no node can gather a majority at all.
     pub fn lacks_majority(self) -> bool {
         matches!(self, Self::LeaderCutOff | Self::NoMajority)
     }
 }
 
-/// Why a voter cannot be counted on. The most serious reason comes first.
+/// Why the cluster cannot rely on a voter. The most serious reason comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trouble {
@@ -64,7 +64,7 @@ pub enum Trouble {
     TailInDoubt,
     /// The node needs another node's copy of some entries, so it cannot replace the leader.
     Damaged,
-    /// The node does not reach another voter that is not the leader.
+    /// The node cannot reach one of the other followers that vote.
     Apart,
 }
 
@@ -147,7 +147,7 @@ enum Leadership {
     Established,
     /// No majority has answered the leader yet.
     New,
-    /// A majority has stopped answering the leader.
+    /// The leader no longer gets answers from a majority.
     Lapsed,
     /// The leader refuses messages because its followers have no disk space.
     FollowersFull,
@@ -155,8 +155,8 @@ enum Leadership {
     Hearsay,
 }
 
-/// The troubles that stop a member from answering. The next two lists are the troubles that stop it from storing
-/// messages, and from storing messages without delay.
+/// The troubles that stop a member from answering. Those in `PREVENTS_WRITE` stop it from storing messages, and those
+/// in `PREVENTS_PROMPT_WRITE` stop it from storing them promptly.
 const PREVENTS_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
 const PREVENTS_WRITE: &[Trouble] = &[
     Trouble::Repairing,
@@ -331,8 +331,8 @@ impl Quorum {
         helps(leader) && self.voter_sets.iter().all(has_majority)
     }
 
-    /// Returns whether the voter `at` can win an election. The vote of a node with `Trouble::TailInDoubt` counts only
-    /// if all voters answer.
+    /// Returns whether the voter `at` can win an election. A node that may have lost the end of its log
+    /// (`Trouble::TailInDoubt`) can vote only if all voters answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
         const PREVENTS_VOTE: &[Trouble] = &[
             Trouble::Repairing,
@@ -348,7 +348,8 @@ impl Quorum {
             && (self.has_majority(at, PREVENTS_VOTE, failed) || all_answer())
     }
 
-    /// Returns whether the members that are not among the `failed` store messages, if necessary after an election.
+    /// Returns whether the cluster can still store messages without the `failed` members, if necessary after an
+    /// election.
     fn survives_failures(&self, failed: &[usize]) -> bool {
         let stores = |at| self.has_majority(at, PREVENTS_PROMPT_WRITE, failed);
         let takes_over =

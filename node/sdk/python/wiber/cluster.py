@@ -82,14 +82,16 @@ class Cluster:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether only a different cluster has answered for `_STRANDED_SECONDS`, and the client is not allowed to
-        switch to it.
+        """Whether the client has lost its cluster: for `_STRANDED_SECONDS`, every answer has come from another
+        cluster, which the client must not use.
         """
         return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
     async def has_records(self, asks_again: bool = False) -> bool:
-        """Returns whether the cluster keeps the details of each job. Unless `asks_again` is set, `False` may come
-        from a cache and be some seconds old.
+        """Returns whether the cluster keeps the details of each job.
+
+        A `False` can be a cached answer that is some seconds old. Set `asks_again` to confirm it with the
+        cluster.
         """
         link = await self.retry(self._shared_link)
         try:
@@ -180,9 +182,10 @@ class Cluster:
         return link
 
     async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
-        """Returns the request that `older` builds for a cluster before log format 5. If `older` returns nothing,
-        checks the cluster's format again. Then returns `None` if the cluster has switched to format 5, and
-        otherwise raises.
+        """Calls `older` to build the request for a cluster before log format 5.
+
+        If `older` returns nothing, the call needs format 5, so this checks whether the cluster has been upgraded
+        meanwhile. Returns `None` if it has, and raises if it has not.
         """
         if not (request := older()):
             await self._ask_format(link)
@@ -195,7 +198,9 @@ class Cluster:
         self.is_older = not link.has_records
 
     def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
-        """Marks the connection for revocation if the failed change could still take effect."""
+        """If the failed change could still take effect, remembers the connection, so that `revoke_lost` makes the
+        cluster refuse its commands.
+        """
         if failure.may_be_done and connection.name:
             self._lost.add(connection.name)
 
@@ -258,7 +263,7 @@ class Cluster:
             raise NodeFailed(str(failure)) from None
         except Refused as error:
             self.avoid(address)
-            # Ask all nodes. If none of them accepts this client, this call raises `Denied`.
+            # This node has refused the client, so ask all nodes. `_count_votes` raises `Denied` if none accepts it.
             await self._count_votes()
             raise NodeFailed(f"{address}: {error}") from None
         if leader:
@@ -274,8 +279,9 @@ class Cluster:
         return connection
 
     async def _leader_beside(self, connection: Connection) -> str | None:
-        """Returns the leader's address if the client should reconnect there: the leader is a different node among
-        the configured addresses, and has not just failed. A direct connection saves one hop per change.
+        """Returns the leader's address if the client should reconnect there, to save one hop per change.
+
+        The leader must be another node, must be among the configured addresses, and must not have just failed.
         """
         answer = await connection.ask_if_known(b"LEADER\n") if len(self._given) > 1 else None
         leader = answer.document if answer else None
@@ -331,7 +337,7 @@ class Cluster:
             await self._learn(_referred(error))
 
     async def _learn(self, addresses: list[str]) -> None:
-        """Adds those of `addresses` that lead to this cluster."""
+        """Remembers each of `addresses` that leads to a node of the client's cluster."""
         unknown = set(addresses).difference(self._addresses)
         for asked in asyncio.as_completed([threads.spawn(self._vote(address)) for address in unknown]):
             vote = await asked
@@ -366,9 +372,9 @@ class Cluster:
             denials = [error for error in errors if isinstance(error, Denied)]
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
-            # Also switch if a majority of the last known members leads to one new cluster. The vote above counts all
-            # addresses, including those of former members. Former members never answer, so that vote alone could block
-            # the switch to a restored cluster.
+            # Also switch to a new cluster if a majority of the last known members reports it, and no address disagrees.
+            # The vote above is not enough: it also counts former members, which never answer, so it might never accept
+            # a restored cluster.
             moved = [vote for vote in votes if vote.address in self._members]
             if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
                 self._change_to(moved[0])

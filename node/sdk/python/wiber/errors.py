@@ -66,7 +66,7 @@ class Conflict(Refused):
 
 
 class Restarted(WiberError):
-    """The cluster was restored, or the topic began at offset 1 again. The subscription can go on."""
+    """The cluster was restored, or the topic's offsets have restarted at 1. The subscription can continue."""
 
 
 class Skipped(WiberError):
@@ -88,8 +88,8 @@ class JobCancelled(WiberError):
 
 
 class JobLost(WiberError):
-    """The job was deleted because of a limit. Inside a handler, it means that the job no longer belongs to this
-    worker and might be running elsewhere.
+    """The job was deleted because of a limit. Inside a handler, the error has another meaning: the job no longer
+    belongs to this worker, and might be running elsewhere.
     """
 
 
@@ -98,13 +98,15 @@ class ResultMissing(WiberError):
 
 
 class TimedOut(WiberError, TimeoutError):
-    """Waiting for a job timed out; the job itself continues. Inside a handler, it means that the job has exceeded
-    `max_run`.
+    """Outside a handler: waiting for a job timed out, but the job itself continues. Inside a handler: the job has
+    run longer than `max_run`.
     """
 
 
 class WorkerStopped(WiberError):
-    """In a handler: the worker's grace time is over. The job returns to the queue, and this attempt does not count."""
+    """Raised in a handler when the worker is stopping and cannot wait any longer for the job. The job returns to
+    the queue, and this attempt does not count.
+    """
 
 
 class JobCrashed(WiberError):
@@ -157,14 +159,16 @@ def of_other_version(text: str) -> InvalidData:
 
 
 class TooLarge(Refused, Reject):
-    """The call added nothing, because it would exceed the limits of the commit that ends the job or stores the
-    step. If the handler does not catch this error, the job is dead at once.
+    """The call added nothing, because the commit would become too large. This is the commit that ends the job or
+    stores the current step.
+
+    If the handler does not catch this error, the job is dead at once.
     """
 
     _is_final = True
 
 
 class Sleeping(BaseException):
-    """Ends a handler's run when its job goes to sleep in a wait or a join. It is not a failure, so do not swallow
-    it.
+    """Ends a handler's run when its job goes to sleep, for example to wait for a signal or for child jobs. It is
+    not a failure, so do not swallow it.
     """

@@ -130,7 +130,9 @@ class Waits:
         self._end(int(tag), json.loads(document) or {})
 
     async def _follow(self, connection: Connection) -> None:
-        """Sends all waits to one node, and raises when that connection is lost."""
+        """Sends all pending waits for job results over `connection`, and watches the connection. Raises when it is
+        lost.
+        """
         self._connection, connection.on_push = connection, self._take
         try:
             for tag, wait in self._pending.items():

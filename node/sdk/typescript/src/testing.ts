@@ -1,4 +1,7 @@
-/** Jobs, captured enqueues and a private cluster, for tests with `node:test`, Jest, Vitest or any other runner. */
+/**
+ * Test helpers: they build fake jobs, capture enqueued jobs, and start a private cluster. They work with
+ * `node:test`, Jest, Vitest or any other runner.
+ */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -70,8 +70,8 @@ export class Places {
   constructor(private free: number) {}
 
   /**
-   * Acquires a place. Returns `undefined` if one is free, and otherwise a promise that resolves when the place is
-   * acquired.
+   * Acquires one of the limited permits. Returns `undefined` if that succeeds at once. Otherwise returns a promise
+   * that resolves when the permit is acquired.
    */
   take(): Promise<void> | undefined {
     return this.free-- > 0 ? undefined : new Promise((resolve) => this.#waiting.add(resolve));

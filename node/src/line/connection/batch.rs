@@ -1,8 +1,8 @@
-//! Collects the parts (messages) of a `BATCH`. Nothing is submitted before the last part has arrived. Then all parts go
-//! into one submission, which is never split between log entries. Batches that arrive together share a submission.
+//! Collects the parts (messages) of a `BATCH`, and submits them together once the last one has arrived. They are never
+//! split between log entries. Batches that arrive together are submitted together.
 //!
-//! A batch that grows large needs the same memory permit as a large message, with the same timeout. The connection
-//! holds one permit for the whole batch and meanwhile waits only for its client, so connections cannot deadlock.
+//! Like a large message, a large batch needs a permit to use memory, with the same timeout. This cannot deadlock: a
+//! connection takes only one permit for the whole batch, and while holding it waits only for its client.
 
 use wiber_broker::{Finish, JobResult, Message, Session, StepWrite};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
@@ -23,13 +23,13 @@ pub(super) type BatchPart = Result<Message, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct OpenBatch {
     count: usize,
-    /// Whether the answer to the `BATCH` line has already been passed to the responder.
+    /// Whether the answer to the `BATCH` line has already been queued for sending.
     is_announced: bool,
-    /// The acknowledgement of a job, which is committed together with this batch. `Err` contains the error line if the
+    /// The acknowledgement of a job, which is committed together with this batch. `Err` holds the error line if the
     /// acknowledgement was refused.
     finish: Option<Result<Finish, Vec<u8>>>,
-    /// The `STEP` command that this batch's messages belong to. `Err` contains the answer line if the answer is already
-    /// decided. If this field is set, the messages are not answered individually.
+    /// The `STEP` command that this batch's messages belong to, if any. The messages then get no answers of their own.
+    /// `Err` holds the command's answer line if that is known in advance.
     step: Option<Result<Box<StepWrite>, Vec<u8>>>,
     parts: Vec<BatchPart>,
     /// The total size of the parts so far, at most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
@@ -58,8 +58,8 @@ impl OpenBatch {
         self.parts.len() == self.count
     }
 
-    /// Checks that the cluster supports the log format `format`. If not, refuses the parts that need this format. If
-    /// the check itself fails, refuses all parts.
+    /// Refuses the batch's messages that need the log format `format`, unless the cluster supports it. If the cluster's
+    /// format cannot be determined, refuses the whole batch.
     async fn check_format(&mut self, format: u32, session: &Session) {
         let (refusal, is_for_all) = match session.lacks_format(format).await {
             Ok(false) => return,
@@ -95,8 +95,8 @@ impl Reader<'_> {
         });
     }
 
-    /// Begins collecting the `count` messages that follow a `STEP`. `step` is the command with its value, or `Err` with
-    /// the answer line if the answer is already decided.
+    /// Starts collecting the `count` messages that follow a `STEP` command. `step` holds the parsed command and its
+    /// value. If the answer is known in advance, `step` is an `Err` with that answer line.
     pub(super) async fn open_step(
         &mut self,
         step: Result<Box<StepWrite>, Vec<u8>>,
@@ -134,7 +134,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Answers the `BATCH` line of the open batch now, because the client may be waiting for the answer.
+    /// Answers the `BATCH` command before the batch is complete, because the client may be waiting for that answer.
     pub(super) async fn announce_batch(&mut self) -> Option<()> {
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.is_announced) else {
             return Some(());

@@ -7,8 +7,10 @@ use super::Streams;
 use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::WorkBudget};
 
 impl Streams {
-    /// Deletes the messages at `offsets` after the consumer `key` has finished them. Keeps any message that is still
-    /// needed. Returns false if the work budget runs out. A sweep must then delete the remaining messages.
+    /// Deletes the messages at `offsets`, which the consumer `key` has finished, unless they are still needed.
+    ///
+    /// Returns false if the work budget runs out. The remaining messages must then be deleted by a later pass over the
+    /// stream.
     pub(crate) fn delete_consumed(
         &mut self,
         key: &Key,
@@ -33,7 +35,8 @@ impl Streams {
         true
     }
 
-    /// Deletes the unwanted messages from the offset `next` on. Returns false if `work` is used up before the end.
+    /// Deletes the messages that no consumer needs, starting at the offset `next`. Returns false if the budget `work`
+    /// runs out first.
     pub(crate) fn delete_unwanted(
         &mut self,
         name: &Arc<str>,
@@ -54,8 +57,9 @@ impl Streams {
         true
     }
 
-    /// Deletes the message at `offset` unless a schedule or a consumer needs it. `after` names a consumer, and the
-    /// check of the consumers starts with the next consumer in order. Pass `None` for a new message (see
+    /// Deletes the message at `offset` unless a schedule or a consumer needs it.
+    ///
+    /// The consumers are checked in order, beginning after the one named `after`. Pass `None` for a new message (see
     /// [`Consumers::any_nats_consumer_needs`]).
     pub(crate) fn delete_if_unwanted(
         &mut self,

@@ -485,7 +485,8 @@ fn attempt_settings(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol:
     settings
 }
 
-/// After `order: key` is turned on, the consumer must also wake at the deadline of the last message.
+/// Turns on `order: key` while messages are running. Each of them must still time out and become a dead letter,
+/// including the last one.
 #[test]
 fn a_new_order_leaves_running_messages_alone_and_each_gets_its_dead_letter() {
     let mut case = StreamFixture::new();

@@ -35,9 +35,9 @@ pub(super) struct RandomLog {
     clock_ms: u64,
     downtime_ms: u64,
     newest_format: u32,
-    /// The number of lanes, in a log that is mostly about jobs. 0 in any other log.
+    /// The number of job lanes that the random log uses. 0 unless the log is mostly about jobs.
     lanes: u64,
-    /// The group that a log about jobs mainly uses.
+    /// The group that gets most of the operations, if the random log is mostly about jobs.
     pub group: Key,
 }
 
@@ -102,7 +102,8 @@ impl RandomLog {
         log
     }
 
-    /// Like [`Self::about_jobs`], for a queue. From log format 5 on, its jobs have priorities and their own limits of attempts.
+    /// Like [`Self::about_jobs`], but the jobs belong to a queue. From log format 5 on, a job can have a priority and
+    /// its own maximum number of attempts.
     pub(super) fn about_queue(seed: u64) -> Self {
         Self {
             group: Key::group("S", QUEUE_GROUP),
@@ -110,8 +111,8 @@ impl RandomLog {
         }
     }
 
-    /// Returns the key of the group `name` of `topic`. `name` is one of [`NAMES`]. The first of these names is a
-    /// placeholder for the name of [`Self::group`].
+    /// Returns the key of a group of `topic`. `name` comes from [`NAMES`], whose first entry stands for the name of
+    /// [`Self::group`].
     fn group_named(&self, topic: &str, name: &str) -> Key {
         Key::group(topic, if name == NAMES[0] { &self.group.name } else { name })
     }
@@ -592,8 +593,8 @@ impl RandomLog {
         Some(stream_record(StreamOp::Consumer(name.into(), op)))
     }
 
-    /// Returns a worker's answer for a record that a member holds. An acknowledgement may come with a result in one
-    /// atomic batch (a finish).
+    /// Returns a random answer of a worker for one of the records that it is processing. An acknowledgement may come
+    /// with the job's result, in one atomic batch.
     fn answer(&mut self, topic: &str) -> Option<Vec<Record>> {
         let key = Key::group(topic, self.pick(NAMES)?);
         let group = self.state.consumers.get(&key)?;
@@ -633,7 +634,7 @@ impl RandomLog {
         )
     }
 
-    /// Returns a record that stores a due dead letter, or that redrives or drops a dead letter.
+    /// Returns a random operation on a dead letter: storing one that is due, or redriving or dropping one.
     fn dead_letter(&mut self, topic: &str) -> Option<Record> {
         let name = self.pick(NAMES)?;
         let key = self.pick([

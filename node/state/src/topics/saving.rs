@@ -16,13 +16,13 @@ pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
 }
 
 impl Topics {
-    /// Returns the number of topics that changed in the growing segment.
+    /// Returns the number of topics that changed since the last index segment was sealed.
     pub(crate) fn changed_count(&self) -> usize {
         self.changed.len()
     }
 
-    /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
-    /// the segment's table of runs.
+    /// Finishes the topics' part of the current index segment. Returns the encoded changes of the topics, and the rows
+    /// of the table that says which log entries hold their records.
     ///
     /// `rounded_ms` is set only in log format 1. It is the current time of the replicated clock, and is passed to
     /// [`Topic::set_newest_span_time`].

@@ -46,14 +46,16 @@ pub(super) struct ExaminedSegments {
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     pub(super) cut_bytes: u64,
     pub(super) lost: Option<LostTail>,
-    /// The positions in the list of segments of those sealed segments that have no usable summary. They had to be
-    /// scanned.
+    /// The sealed segments that had to be scanned because they have no usable summary. Each is an index into the list
+    /// of segments.
     pub(super) unsummarised: Vec<usize>,
 }
 
 impl Examiner<'_> {
-    /// Returns the last segment if it is torn: it has neither a valid header nor a valid frame, as after a crash during
-    /// its creation. Returns `None` if the log has only one segment, because the first segment is always complete.
+    /// Returns the last segment if it is torn, as after a crash during its creation. A torn segment has neither a valid
+    /// header nor a valid frame.
+    ///
+    /// The log's first segment is always complete, so a log with only one segment gives `None`.
     pub(super) fn find_torn(&self, bases: &[u64]) -> Result<Option<TornSegment>, OpenError> {
         let Some((&base, [_, ..])) = bases.split_last() else {
             return Ok(None);
@@ -213,8 +215,10 @@ impl Examiner<'_> {
         Err(self.damage_error(&path, 0, mismatch, before.map(|(segment, _)| segment), gap))
     }
 
-    /// Checks that a segment is not missing any entry that was flushed. An entry was flushed if it is below the
-    /// `flushed_end` of a later frame, or below `next`, the first index of the next segment.
+    /// Checks that no flushed entry is missing from a segment.
+    ///
+    /// An entry is known to be flushed if its index is below the `flushed_end` of a later frame. So is every entry
+    /// below `next`, where the next segment begins.
     fn check_end(
         &self,
         segment: &Segment,
@@ -240,7 +244,8 @@ impl Examiner<'_> {
         Err(self.missing_entries_error(segment, scanned, window, mismatch, end))
     }
 
-    /// Checks that the last segment is not missing any entry that the files `start` and `committed` record as flushed.
+    /// Checks that no flushed entry is missing from the last segment. The files `start` and `committed` say which
+    /// entries were flushed.
     fn check_durable(
         &self,
         segment: &Segment,

@@ -31,8 +31,8 @@ pub const ACCEPTED: &[u8] = b"OK channels\n";
 const PING_AFTER: Duration = Duration::from_secs(1);
 /// The client closes all channels if the node sends nothing for this long after a ping, or in the middle of a frame.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time that is added to `SILENCE_TIMEOUT` for each open channel. One message can wake all channels, and the node
-/// then serves them before it answers the ping.
+/// Each open channel extends `SILENCE_TIMEOUT` by this much. One message can wake all channels, and the node serves
+/// them all before it answers a ping.
 const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 
 /// The client's side of a connection. The connection ends when it fails, or when it is idle and has no channels.

@@ -37,7 +37,7 @@ use crate::{
 /// The client library gives a publish up after this time.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The id of the message that ends the reader.
+/// The id of the final message. The reader stops when it arrives.
 const LAST_ID: &str = "last";
 
 /// Creates the namespaces `$1-0`, `$1-1` … `$1-$2`. `$1-0` is the machine of the clients and has the bridge.

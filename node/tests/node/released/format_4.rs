@@ -45,8 +45,8 @@ pub(crate) fn check_released_data(cluster: &Cluster) {
     check_folders(cluster, ARCHIVE, TOPICS);
 }
 
-/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
-/// archive's total number of topics.
+/// Like [`check_released_data`], but for any `archive` of data folders. Archives of later releases contain the same
+/// data and more, so `topics` says how many topics to expect.
 pub(super) fn check_folders(cluster: &Cluster, archive: &str, topics: usize) {
     check_with(cluster, archive, topics, finish);
     let receipts = &expected_json(archive)["receipts"];

@@ -54,8 +54,8 @@ impl ClockSync {
         self.phase.unsynchronised_reason()
     }
 
-    /// Returns the error bound of `model` between `from_ns` and `until_ns`: the maximum difference between its cluster
-    /// time and the cluster times of a majority of voters.
+    /// Returns the error bound of `model` from `from_ns` to `until_ns`. Throughout that time, a majority of the voters
+    /// has a cluster time within this distance of the model's.
     pub(super) fn quorum_bound(&self, model: &ClockModel, from_ns: i64, until_ns: i64) -> Option<Bound> {
         let reach = |place: usize, at_ns: i64| {
             let ahead_ns = model.ahead_at(at_ns);

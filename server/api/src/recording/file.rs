@@ -39,9 +39,8 @@ pub(super) struct BlockEntry {
 }
 
 impl Head {
-    /// Selects the blocks that contain this head's frames. Adds an entry for each selected block to the head, and
-    /// returns the contents of these blocks. `first` is the position of the head's first frame among all frames of
-    /// `blocks`.
+    /// Picks the blocks that contain the frames of this recording, lists them in `self.blocks`, and returns their
+    /// contents. Counting through all frames of `blocks`, the recording begins at number `first`.
     pub(super) fn select_blocks<B>(
         &mut self,
         first: usize,

@@ -55,6 +55,6 @@ pub struct ClientRequest {
     pub request: String,
     /// `None` while the client waits.
     pub answer: Option<String>,
-    /// Whether the answer has turned out to be wrong.
+    /// Whether the answer that the client received has later turned out to be wrong.
     pub harmed: bool,
 }

@@ -103,7 +103,7 @@ pub(super) fn check_lanes(lines: &[FrameLine]) -> Result<(), RecordingError> {
     Ok(())
 }
 
-/// Checks the rules that apply to a complete frame, because a single line does not show whether they hold.
+/// Checks a fully assembled frame. These rules cannot be checked on a single line of the file.
 pub(super) fn check_frame(
     view: &ClusterView,
     checks: Option<&InvariantsReport>,

@@ -136,8 +136,8 @@ impl RequestSource<'_> {
     }
 }
 
-/// Returns whether the request opens a page in the browser, for example after a click on a link. Other sites may do
-/// this, because they cannot read the opened page.
+/// Returns whether the request opens a page in the browser, for example after a click on a link. Such requests are safe
+/// to accept from other sites, which cannot read the opened page.
 fn is_navigation(headers: &HeaderMap) -> bool {
     let says = |name: &HeaderName, value: &str| headers.get(name).is_some_and(|found| found == value);
     says(&SEC_FETCH_MODE, "navigate") && says(&SEC_FETCH_DEST, "document")

@@ -5,7 +5,7 @@ use wiber_api::election::{ElectionArrow, ElectionNode, ElectionRole, ElectionSte
 
 pub(super) enum Change {
     Role(ElectionRole),
-    /// A node that was silent so far is shown as a follower from now on.
+    /// The first sign of life from a node. From now on, it is shown as a follower.
     Heard,
     Term(u64),
     LastIndex(Option<u64>),

@@ -7,7 +7,7 @@ use super::{
     facts::{Cause, ElectionFacts},
 };
 
-/// Returns the opening steps of an election. `acted_us` is when the first node acted.
+/// Returns the first steps in the explanation of an election. `acted_us` is the earliest time at which any node acted.
 pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<StepDraft> {
     let (node, before) = (
         facts.first_actor().unwrap_or_default(),

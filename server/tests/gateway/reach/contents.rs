@@ -24,8 +24,8 @@ const REPORT: &str = "/api/topics/topic/groups?group=group";
 /// The topics that contain the marker.
 const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 
-/// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
-/// receipt of a pending job.
+/// Stores the marker text in the [`TOPICS`], and returns the receipt of a pending job. The group `group` ends up with a
+/// dead letter, a key that a dead letter blocks, and a key that a pending job blocks.
 fn plant_marker(home: &TestGateway) -> String {
     plant_sleeper(home);
     plant_job(home);
@@ -71,7 +71,7 @@ fn plant_marker(home: &TestGateway) -> String {
             200,
         );
     }
-    // This pull also finds the message that waits for the locked key.
+    // This pull also makes the group notice a message that must wait because its key is locked.
     let pulled = call(
         home,
         "POST /api/groups/topic/group/pull",
@@ -111,7 +111,7 @@ fn plant_marker(home: &TestGateway) -> String {
     receipt
 }
 
-/// Stores the marker in the steps, the progress and a signal of a sleeping job of the queue `queue`.
+/// Creates a sleeping job in the queue `queue`, with the marker text in its steps, its progress and a signal.
 fn plant_sleeper(home: &TestGateway) {
     call(home, "POST /api/queues/queue/jobs", r#"{"id":"s"}"#, 200);
     let (run, named) = (
@@ -133,7 +133,8 @@ fn plant_sleeper(home: &TestGateway) {
     );
 }
 
-/// Stores the marker in a failed job of the queue `queue`. Also sends audited requests that use the marker as an id.
+/// Creates a failed job in the queue `queue` that contains the marker text. Also sends requests with the marker as an
+/// id, for the audit log to record.
 fn plant_job(home: &TestGateway) {
     let job = json!({"id": "j", "name": "bill", "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
@@ -166,8 +167,8 @@ fn plant_job(home: &TestGateway) {
     );
 }
 
-/// Sends the request several times, with arguments for each of the [`TOPICS`], and returns the answers. A server
-/// function refuses some of these argument sets.
+/// Sends the request with several sets of arguments for each of the [`TOPICS`], and returns all answers. Some answers
+/// are refusals, because not every set fits every server function.
 fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
     // Also use the topic `open`. The gateway's user needs read access to a topic to list its jobs.
@@ -298,7 +299,8 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     let hidden_child = json!({"name": "all", "children": [{"queue": "parts", "name": MARKER}]});
     JobAttempt::pull(&home, "open").send("join", hidden_child, 200);
     let receipt = plant_marker(&home);
-    // Publish again until the message is found, because the gateway tries only the five newest traced messages.
+    // Keep publishing until the gateway shows the message. It looks only at the five newest traced messages, so other
+    // messages can crowd this one out.
     wait_for("a readable message is traced", TIMEOUT, || {
         call(&home, "POST open/records", "hello", 200);
         (home.get("/api/trace/message").json()["message"]["excerpt"] == "hello").then_some(())

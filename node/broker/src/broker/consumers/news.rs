@@ -1,7 +1,7 @@
-//! Sends *news*, meaning advisories and republished messages, to the subscribers of core NATS.
+//! Sends advisories and republished messages (together called *news*) to the subscribers of core NATS.
 //!
-//! Every node produces the same news when it applies the log. But only the leader that wrote an entry sends that
-//! entry's news, so subscribers receive news in log order and at most once.
+//! Every node produces the same news when it applies a log entry, but only the leader that wrote the entry sends them.
+//! So subscribers receive them in log order and at most once.
 
 use wiber_protocol::record::Record;
 use wiber_state::{Advisory, StreamEvent};

@@ -37,7 +37,7 @@ pub(crate) struct JoinHandler {
     pub replica: ReplicaCell,
     pub names: Arc<Names>,
     pub busy: CurrentJoin,
-    /// The change that an operator has requested.
+    /// The membership change that an operator has requested.
     pub requested: CurrentRequest,
 }
 
@@ -62,8 +62,8 @@ impl Drop for JoinGuard {
 }
 
 impl CurrentJoin {
-    /// Marks a join of the node `id` as in progress. Returns `None` while any join is in progress, including an earlier
-    /// join of the same node.
+    /// Records that the node `id` is now joining the cluster. Returns `None` if some node is already joining, even the
+    /// same one.
     fn begin(&self, id: RaftId, name: &str) -> Option<JoinGuard> {
         let mut current = self.0.lock();
         let Some(other) = current.as_mut() else {

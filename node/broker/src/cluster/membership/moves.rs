@@ -4,11 +4,13 @@
 //! Nodes find each other without these addresses (see [`crate::rpc::addresses`]). But clients, the gateway and nodes of
 //! the first release read them.
 //!
-//! A copy of a whole cluster, started on other machines, must not connect to the original. A node suspects that it is a
-//! copy when its actual address differs from its stored address. Suppose that the copy's `cluster.yaml` omits a member:
-//! that member's stored address still leads to the original cluster. If the leader stored the new addresses of the
-//! other members, those members would stop suspecting that they are copies, and would connect to the original. So if
-//! every member that answers has moved, the leader stores no address until it knows the addresses of all members.
+//! There is one exception. If every member that answers has moved, the leader stores no address until it knows the
+//! addresses of all members. This keeps a copy of a whole cluster, started on other machines, from connecting to the
+//! original:
+//!
+//! - A node suspects that it is a copy as long as its actual address differs from its stored address.
+//! - If the copy's `cluster.yaml` omits a member, that member's stored address still leads to the original.
+//! - Storing the other members' new addresses would end their suspicion, and they would connect to the original.
 
 use std::{sync::Arc, time::Duration};
 

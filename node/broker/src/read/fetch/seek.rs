@@ -1,6 +1,7 @@
-//! Finds an offset in a topic by log index, Lamport time or cluster time. Uses a binary search that reads one record
-//! per step. If the offsets just before the wanted record are deleted, the search can return one of those deleted
-//! offsets.
+//! Finds an offset in a topic by log index, Lamport time or cluster time, with a binary search that reads one record
+//! per step.
+//!
+//! The result can be too low: it can be one of the deleted offsets directly before the wanted record.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;

@@ -1,5 +1,5 @@
-//! Builds a locator step by step from consecutive log entries, which must be applied and flushed. Does blocking disk
-//! I/O.
+//! Builds a *locator*: an index of where each topic's records are in a range of log entries. The entries must be
+//! applied and flushed. Works step by step, with blocking disk I/O.
 
 use std::{collections::HashMap, io, ops::RangeInclusive};
 
@@ -17,9 +17,9 @@ use crate::{
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
-/// A topic is *dense* if it has more than this many bytes in the entries that a locator covers. The locator omits dense
-/// topics. Their readers load whole entries instead, which wastes little because much of the loaded data belongs to the
-/// topic.
+/// A locator (an index of where each topic's records are in a range of log entries) omits *dense* topics: those with
+/// more than this many bytes in that range. Their readers load whole entries instead. That wastes little, because much
+/// of the loaded data belongs to the topic.
 pub(super) const DENSE_BYTES: usize = 1 << 20;
 const STEP_BYTES: usize = 1 << 20;
 
@@ -42,8 +42,8 @@ struct EntryBatch {
     start: usize,
 }
 
-/// Returns the topic `name`, or `None` if it is a queue. A queue needs no locator, because its deliveries load whole
-/// entries.
+/// Returns the topic `name`, or `None` if it is a queue. A queue loads whole log entries for its deliveries, so the
+/// positions of its records need no index.
 fn non_queue_topic<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
     state.topics.get(name).filter(|topic| !topic.deletes_done())
 }
@@ -65,7 +65,8 @@ impl Scan {
         })
     }
 
-    /// Reads the next entries. After the last one, saves the locator and returns `None`.
+    /// Scans the next few log entries. After the last entry, saves the resulting index (the locator) and returns
+    /// `None`.
     pub(super) fn step(mut self) -> io::Result<Option<Self>> {
         let end = self.draft.locator.last.index + 1;
         let stored = self.reader.log.read(self.next_index, end, STEP_BYTES)?;
@@ -124,7 +125,8 @@ impl Scan {
         }
     }
 
-    /// Computes the records' offsets and Lamport times in the same way as `apply`.
+    /// Adds newly published records (not copies made by log cleaning) to the index being built. Computes their offsets
+    /// and Lamport times in the same way as `apply`.
     fn add_originals(&mut self, placed: &EntryBatch, records: &[Undecoded], origin: LogId) -> io::Result<()> {
         let (state, note) = self.reader.entry_note(origin.index, &mut self.tables)?;
         let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();
@@ -161,8 +163,8 @@ impl Scan {
         if *topic_bytes > DENSE_BYTES {
             return;
         }
-        // Cap the size that one record adds to its topic's total. Otherwise a single large record, such as an
-        // attachment in a conversation, could push its topic over `DENSE_BYTES`, and the locator would omit that topic.
+        // Count a large record as smaller than it is. Otherwise a single one, such as an attachment in a conversation,
+        // could push its topic over `DENSE_BYTES` and get it left out of the index.
         *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
         if *topic_bytes > DENSE_BYTES {
             self.dense_tags.push(topic.tag);

@@ -317,7 +317,7 @@ impl<'a> WorkCommand<'a> {
         })
     }
 
-    /// Parses what follows `BATCH`. Returns `None` for a batch without an acknowledgement.
+    /// Parses the arguments of a `BATCH` that also acknowledges a job. Returns `None` if the batch has no `--ack`.
     pub(super) fn parse_finish(rest: &'a str) -> Option<Result<Self, LineError>> {
         let (count, rest) = next_word(rest);
         let ("--ack", rest) = next_word(rest) else {

@@ -1,5 +1,5 @@
-"""Reads Wiber's entries in the `TASKS` setting. The entries can turn on the outbox even if this Django has no tasks
-framework.
+"""Reads Wiber's entries in the `TASKS` setting. This also works in Django versions without the tasks framework,
+where the entries can still turn on the outbox.
 """
 
 from __future__ import annotations

@@ -54,9 +54,10 @@ impl Filters {
         }
     }
 
-    /// Returns the names of the consumers that are candidates for matching `subject`. For `a.b.c`, these are the
-    /// consumers indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`. The names under each prefix are sorted. They
-    /// are returned starting after the name `after`, and wrap around at the end.
+    /// Returns the names of the consumers whose filters could match `subject`. For `a.b.c`, these are the consumers
+    /// indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`.
+    ///
+    /// Within each prefix, the names come in sorted order: first those greater than `after`, then the rest.
     pub(crate) fn candidates_for_subject<'a>(
         &'a self,
         stream: &str,

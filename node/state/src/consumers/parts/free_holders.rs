@@ -1,24 +1,24 @@
-//! The holders that can receive records in one dispatch, in round-robin order.
+//! Chooses, in round-robin order, the group members that receive the records of one delivery round.
 //!
-//! A group can have a thousand idle members and only one record to deliver. So a dispatch does not list all members up
-//! front, but looks up each member when its turn comes.
+//! A group can have a thousand idle members and only one record to deliver. So the members are not all listed up front:
+//! each is looked up when its turn comes.
 
 use std::collections::VecDeque;
 
 use super::holders::{Holder, Holders};
 
-/// A round-robin queue of `(holder number, free capacity)`. The order is: the holders in `next`, then the members that
-/// have not been looked up yet, then the holders in `served`.
+/// A round-robin queue of group members, each as `(member number, free capacity)`. The members in `next` come first,
+/// then those not looked up yet, then those in `served`.
 #[derive(Default)]
 pub(crate) struct FreeHolders {
     next: VecDeque<(u64, u64)>,
-    /// The number of ready members that are not looked up yet. The lookup continues after the member `after`, and skips
-    /// `left_out`.
+    /// The number of ready members that have not been added to `next` yet. They are added on demand, starting behind
+    /// the member `after` and skipping the member `left_out`.
     unseen: usize,
     after: u64,
     left_out: Option<u64>,
     served: VecDeque<(u64, u64)>,
-    /// How many records all holders together can still take.
+    /// How many more records these group members can take in total.
     pub room: u64,
 }
 
@@ -32,8 +32,8 @@ impl FreeHolders {
         }
     }
 
-    /// Builds the queue from the members that can take more records. Omits the member `left_out`, and any member that
-    /// has not answered since its last timeout.
+    /// Collects the group members that can take more records. Omits the member `left_out`, and any member that has not
+    /// answered since its last timeout.
     pub(crate) fn from_ready_members(holders: &Holders, left_out: Option<u64>) -> Self {
         let (count, room) = holders.ready_totals();
         let member = left_out
@@ -53,8 +53,8 @@ impl FreeHolders {
         self.next.is_empty() && self.unseen == 0 && self.served.is_empty()
     }
 
-    /// Chooses the holder for the next job, and returns its number. `last` is the job's previous holder. It is chosen
-    /// only if no other holder can take the job.
+    /// Chooses the group member that gets the next job, and returns the member's number. `last`, the member that had
+    /// the job before, is chosen only if no other member can take it.
     pub(crate) fn choose_holder(
         &mut self,
         holders: &Holders,
@@ -75,8 +75,8 @@ impl FreeHolders {
             .is_some()
     }
 
-    /// Returns the index in `next` of the first holder that satisfies `fits`. Looks up more holders and appends them to
-    /// `next` as needed.
+    /// Finds the first group member that satisfies `fits`, and returns its index in `self.next`. Appends further
+    /// members to `self.next` as needed.
     fn find(&mut self, holders: &Holders, fits: impl Fn(u64) -> bool) -> Option<usize> {
         let mut found = self.next.iter().position(|(number, _)| fits(*number));
         while found.is_none() {

@@ -31,18 +31,19 @@ pub(crate) enum UnneededRecords {
     /// Jobs that are done or dead.
     Jobs,
     Cancelled,
-    /// Messages that were sent and need no acknowledgement. Sending is not enough for `retention: done`: a topic with
-    /// that setting does not count these messages as ended.
+    /// Messages that were sent and need no acknowledgement. A topic with `retention: done` keeps them, because being
+    /// sent does not count as being done.
     Sent,
     /// Dead letters that were redriven or dropped. The offsets refer to the consumer's dead-letter topic.
     Letters,
-    /// No specific record: the consumer was deleted or moved, or its filter has changed. After such a change, any
-    /// record could be unneeded.
+    /// The consumer was deleted or moved, or its filter has changed. This names no specific record, because any record
+    /// might now be unneeded.
     Interest,
 }
 
 impl Consumer {
-    /// Creates the ledger of a new consumer, or of an existing consumer at the switch to log format 4.
+    /// Starts counting the consumer's jobs, by creating its `ledger`. Called for a new consumer, and for existing ones
+    /// when the log switches to format 4.
     pub(crate) fn create_ledger(&mut self, key: &Key, topics: &Topics) {
         if !self.format_rules.counts_jobs() || self.ledger.is_some() {
             return;
@@ -56,9 +57,9 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.count_skipped_records(source).0;
-        // Infer the consumer's start offset, which older log formats did not store. The consumer must have started at
-        // offset 1 if `reached` equals the number of offsets before its position, and no job was counted twice. In all
-        // other cases, use the current position as the start.
+        // Infer the consumer's start offset, which older log formats did not store. `reached` counts the records that
+        // the consumer has delivered or set aside. If that covers every offset before its position, with no job counted
+        // twice, it started at offset 1. Otherwise use the current position.
         let first = if reached + 1 == self.backlog.stored_position()
             && self.marks.count() == 0
             && !self.observers.history.has_duplicate_first_attempt()
@@ -104,13 +105,14 @@ impl Consumer {
         }
     }
 
-    /// Returns whether the ledger is idle because no record ahead of its cursor matches the consumer's filter.
+    /// Returns whether the consumer has nothing left to count: no record after the counting position matches its
+    /// filter.
     pub(crate) fn is_quiet(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }
 
-    /// Completes a change of the consumer. Reports the jobs that have ended, so that their cards and the history are
-    /// updated. Calls `report` for the records that the consumer no longer needs.
+    /// Runs after each change of the consumer. Passes on which jobs have ended, so that their stored state and the
+    /// history are updated. Calls `report` for the records that the consumer no longer needs.
     pub(crate) fn finish_change(
         &mut self,
         context: &Context<'_>,
@@ -203,8 +205,8 @@ impl Consumer {
         counts
     }
 
-    /// Counts the running jobs that are past their deadlines and not assigned to a member or pull. Such a job stays
-    /// marked as running until its next delivery.
+    /// Counts the jobs that have timed out but are still marked as running. No worker has such a job any more, but its
+    /// state changes only at its next delivery.
     fn timed_out_count(&self, now_ms: u64) -> u64 {
         const MOST_VISITS: usize = 65_536;
         if self.pending().tally().count_in_state(JobState::Running) == self.pending().tally().held {

@@ -1,6 +1,7 @@
-//! The encoding of the tasks that changed in an index segment. All numbers are varints. In the grammar, `·` separates
-//! consecutive fields, `{ }*` repeats `count` times, and `[task]` is present only if the optional serial is. A field
-//! marked `bytes` is a length-prefixed string.
+//! Encodes the changes to the leader's pending tasks, for storage in an index segment.
+//!
+//! In the grammar below, `·` separates fields, and `{ }*` repeats `count` times. `[task]` is present only if the
+//! optional `serial` before it is present. All numbers are varints. A field marked `bytes` is a length-prefixed string.
 //!
 //! ```text
 //! changes = count · { stream bytes · kind · number · serial option · [task] }*
@@ -24,8 +25,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A marker type for `wire!`. It encodes a consumer's key without the kind, because an advisory's consumer is always a
-/// NATS consumer.
+/// Tells `wire!` to encode a consumer's key without its kind. The kind is implied, because advisories concern only NATS
+/// consumers.
 struct NatsKeyEncoding;
 
 wire! { Compact:

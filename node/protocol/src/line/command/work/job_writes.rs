@@ -47,10 +47,11 @@ pub enum JobWrite<'a> {
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
-    /// `STEP`. The parser does not check the command's values, so the caller must check them. This keeps an invalid
-    /// value from causing a parse error, which could force the node to close the connection.
+    /// `STEP`. The caller must validate the command's values. The parser does not, because a parse error could force
+    /// the node to close the connection.
     Step(StepCommand),
-    /// A `FAIL` whose error was caused by the children of the named join. A retry of the job runs those children again.
+    /// A `FAIL` that was caused by child jobs. The string names the step that waited for them. A retry of the job runs
+    /// those children again.
     FailInJoin(FailCommand, String),
     /// `STEP` with `--stay`, see [`crate::job_op::StepOp::stays`].
     StayingStep(StepCommand),
@@ -168,9 +169,11 @@ impl JobOptions {
 }
 
 impl FailCommand {
-    /// Converts this failure to a `Verdict` for the consumer group. The group's lists and dead letters store only a
-    /// part of the error, so the verdict contains the part that names the cause. That is the end of a Python traceback,
-    /// or the start of a JavaScript stack. A JavaScript stack is recognised because it begins with the error's kind.
+    /// Converts this failure to a `Verdict` for the consumer group.
+    ///
+    /// A verdict has room for only a part of the error, so this keeps the part that names the cause: the end of a
+    /// Python traceback, or the start of a JavaScript stack. An error that begins with its own kind is taken to be a
+    /// JavaScript stack.
     pub fn verdict(&self) -> Verdict {
         let is_stack = self
             .kind
@@ -192,8 +195,8 @@ impl FailCommand {
 }
 
 impl<'a> JobWrite<'a> {
-    /// Parses a line without its end. Returns `None` for another verb. A `FAIL` has no body, so its parse error has no
-    /// `body_bytes`.
+    /// Parses a command line, given without its line ending. Returns `None` if the command is not a `JobWrite`. The
+    /// parse error of a `FAIL` has no `body_bytes`, because that command has no body.
     pub fn parse(line: &'a [u8]) -> Option<Result<Self, PublishError>> {
         let chunk = line.utf8_chunks().next()?;
         // Parse the valid prefix even if the line is not valid UTF-8, because the caller needs the body's size to skip
@@ -284,7 +287,7 @@ impl<'a> JobWrite<'a> {
         }
     }
 
-    /// Returns the name of the join whose children have caused the error of a `FAIL`.
+    /// For a `FAIL` that was caused by child jobs, returns the name of the step that waited for them.
     pub fn failed_join(&self) -> Option<&str> {
         match self {
             Self::FailInJoin(_, join) => Some(join),

@@ -89,7 +89,8 @@ fn random_operator_request(dice: &mut RandomLog, offset: u64) -> Record {
     }
 }
 
-/// Returns the checksum of all outcomes and saved states. The log switches to format 6 before the request `switch_at`.
+/// Applies random requests, and returns a checksum of all outcomes and saved states. The log switches to format 6 just
+/// before request number `switch_at`.
 fn checksum(seed: u64, switch_at: Option<u64>) -> u32 {
     let (mut case, dice) = (
         QueueFixture::in_format(5, ClusterLimits::default()),

@@ -4,7 +4,8 @@ use super::*;
 
 const PAST_DEADLINE_MS: u64 = 40_000;
 
-/// Returns a queue whose job `p` sleeps, and whose only member 902 has let the job `a` time out.
+/// Returns a queue with a sleeping job `p` and one worker, 902. The worker has stayed silent past the deadline of its
+/// job `a`.
 fn with_silent_member() -> QueueFixture {
     let (mut case, receipt) = QueueFixture::with_parent();
     assert_eq!(case.step(receipt, "w", WAIT_FOR_EVER, ""), SLEEPING);

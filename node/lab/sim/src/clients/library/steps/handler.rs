@@ -19,7 +19,7 @@ pub(super) const ACK_TIMEOUT_MS: u64 = 400;
 pub(super) const SIGNAL: &str = "go";
 
 pub(super) enum Action {
-    /// A step, with the job that it enqueues.
+    /// A step that stores a value, and enqueues these jobs.
     Value(Vec<Publish>),
     Wait(Option<Duration>),
     Join {
@@ -30,11 +30,12 @@ pub(super) enum Action {
 
 /// Why a run ends before its job is done.
 pub(super) enum Exit {
-    /// The job is now asleep, or the worker has abandoned a request.
+    /// The handler stops without an answer, because the job has gone to sleep or because the worker has abandoned a
+    /// request.
     Leave,
     Fail,
     Reject,
-    /// The job fails because a child of the named join has no result.
+    /// The job fails because a child job has no result. The string names the step that waited for the children.
     Blame(String),
     Defer,
     Crash,
@@ -263,8 +264,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Runs a step and stores its value. The value contains the delivery number. When a later run reads the value, the
-    /// oracle uses that number to identify the run that stored it.
+    /// Runs one step of the job and stores the step's value. The value contains the delivery number, so the oracle can
+    /// later tell which attempt stored it.
     async fn run_step(&self, name: &str, messages: Vec<Publish>) -> Result<Option<String>, Exit> {
         let (dice, delivery) = (&self.program.dice, self.delivery());
         self.program.oracle().report_step(Report::Ran {
@@ -363,16 +364,16 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // With `--pairs`, a parent always fails if a child has no result. This requires `FLOWS_FORMAT` or later,
-        // because only then can a retry of the parent produce the missing results.
+        // With `--pairs`, a parent job always fails if one of its children has no result. The rule starts at
+        // `FLOWS_FORMAT`: in older log formats, retrying the parent could not produce the missing results.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.pick_job_behaviour() {
-            // Sometimes fail the parent without naming the join as the cause. A retry of the parent must still reopen
-            // that join.
+            // Sometimes fail the parent without saying that a child job is the cause. A retry must still make the
+            // parent wait for these children again.
             _ if lacks_result && insists && self.program.dice.permille(300) => Err(Exit::Reject),
             _ if lacks_result && insists => Err(Exit::Blame(name)),
-            // Fail without naming the join, as a worker with an older library does.
+            // Fail without saying that a child job is the cause, as a worker with an older library does.
             40..55 if lacks_result => Err(Exit::Reject),
             55.. if lacks_result => Err(Exit::Blame(name)),
             _ => Ok(()),

@@ -1,4 +1,5 @@
-//! Checks that one retry of a parent repairs its children: which joins open again, and which children are stored anew.
+//! Checks that a single retry of a parent job repairs its failed children: the parent must wait again for the right
+//! children, and the right children must be stored as new jobs.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, JobStatus, StepState},
@@ -16,9 +17,10 @@ use crate::{count::Count, world::World};
 pub(super) enum Retry {
     OfDead,
     /// The job was waiting for its next attempt. The oracle does not know whether the last attempt failed or timed out,
-    /// so it requires no join to reopen.
+    /// so it does not insist that the retry restarts any child jobs.
     InBackoff,
-    /// The job's error names a join that an earlier retry has already reopened, or may have reopened.
+    /// The job has failed because of child jobs that an earlier retry has already restarted. Without `is_sure`, the
+    /// oracle only knows that the earlier retry may have done so.
     Continued {
         is_sure: bool,
     },
@@ -43,8 +45,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks which joins a retry reopens: the join that the job's error names, and the job's last join if it has dead
-    /// children. No other join may reopen.
+    /// Checks that a retry makes a job wait again for the right children. Only two of its waits (joins) may be
+    /// reopened: the one that the job's error names, and the latest one if it has dead children.
     pub(super) fn reopen_joins(
         &mut self,
         world: &World,
@@ -62,8 +64,8 @@ impl StepOracle {
             let (mut may, mut must) = (is_blamed, false);
             for (end, child) in join.ends.iter().flatten().zip(&join.children) {
                 let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
-                // Besides the job's last join, allow any join that was reopened before. Its second end can have made it
-                // the latest join in the reference state.
+                // A retry may reopen the job's latest join (a wait for child jobs). Also allow any join that was
+                // reopened before: by ending a second time, it may have become the latest one in the reference state.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
                 must |= is_last && *end == JobLifecycle::Dead && !child.is_purged;
             }
@@ -93,8 +95,11 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks the child `at` when its parent lists it again. If the join renews its children, a child that was
-    /// cancelled, is gone or lacks its result must be stored again as a new job. No other child must be stored twice.
+    /// Checks whether the child job `at` was rightly stored again as a new job (`is_renewed`), now that its parent has
+    /// listed it a second time.
+    ///
+    /// If the parent's wait `join` renews children, the child must be stored again if it was cancelled, is gone or
+    /// lacks its result. Storing any other child twice is an error.
     pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
         let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
         let must = child.lacks_result || matches!(child.life, JobLifecycle::Cancelled | JobLifecycle::Gone);

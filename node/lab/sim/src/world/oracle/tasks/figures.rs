@@ -20,8 +20,10 @@ pub(super) struct Figures {
 }
 
 impl Figures {
-    /// Counts a worker's answer that the log has accepted. Does not count a failure if the job `is_older` than log
-    /// format 5, because the attempt could have begun before the queue kept statistics.
+    /// Counts a worker's answer that the log has accepted.
+    ///
+    /// `is_older` marks a job from before log format 5. Its failures are not counted, because the attempt could have
+    /// begun before the queue kept statistics.
     pub(super) fn count_answer(
         &mut self,
         receipt: Receipt,

@@ -19,7 +19,7 @@ use crate::{
 const RECORD_BYTES: u64 = 128;
 
 impl Inner {
-    /// Compares the topics of a node that has applied the log entry `index`.
+    /// Compares a node's topics with the model. The node has applied the log up to the entry `index`.
     pub(in crate::world::oracle) fn compare_topics(
         &self,
         world: &World,
@@ -73,8 +73,10 @@ impl Oracle {
         })
     }
 
-    /// Returns by how many bytes a node's log exceeds the size allowed after cleaning. That size is twice the live records,
-    /// plus a few index segments, plus the dead bytes that are not yet worth a snapshot.
+    /// Returns how many bytes too large a node's log is after cleaning.
+    ///
+    /// The allowed size is twice the size of the live records, plus a few index segments, plus the garbage that is too
+    /// small to be worth a new snapshot.
     pub fn excess_bytes(&self, replica: &Replica) -> u64 {
         let log = &self.0.lock().log;
         let bytes = |topic: &Topic| {
