@@ -52,8 +52,8 @@ pub fn Tour() -> impl IntoView {
         let (text, words) = scene.get().lesson();
         explained_text(text, words)
     };
-    // The same element shows every scene, so that its button keeps the focus. CSS places the element below the scene's
-    // title.
+    // Reuse one element for all scenes, so that its button keeps the focus when the scene changes. CSS moves the
+    // element below the current scene's title.
     view! {
         {Scene::ALL.map(|listed| title(listed, scene, progress))}
         <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>

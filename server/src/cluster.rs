@@ -262,8 +262,8 @@ impl Cluster {
         self.update(|builder| builder.add_trace_batch(node, batch));
     }
 
-    /// Adds a node's earlier role changes to the list of cluster events. These changes happened before the oldest event
-    /// of the node's buffered trace.
+    /// Adds role changes to the list of cluster events. These are changes that are too old to be in the node's trace
+    /// buffer.
     pub(crate) fn add_earlier_role_events(&self, node: usize, events: &[TraceEvent]) {
         self.update(|builder| builder.add_earlier_role_events(node, events));
     }

@@ -38,7 +38,7 @@ struct Reporter {
     reports: u64,
 }
 
-/// The facts and the results of one cluster.
+/// What the invariant checks have observed in one cluster, and their results.
 #[derive(Default)]
 struct ClusterChecks {
     leaders: leaders::Leaders,
@@ -62,8 +62,8 @@ impl Checker {
             .remove(&node)
             .filter(|known| identity(&known.newest) == identity(status));
         let reports = known.as_ref().map_or(0, |known| known.reports);
-        // Do not compare the second report with the first. A node builds the first report of a stream in a separate
-        // task, so the second can be older.
+        // Do not compare a node's second status report with its first. The node builds the first report of each
+        // connection in a separate task, so the second report can hold older data.
         let before = known.as_ref().map(|known| &known.newest).filter(|_| reports > 1);
         let mut others = self.nodes.values().map(|other| &other.newest);
         let agreement = others.try_for_each(|other| progress::check_same_offsets(other, status));

@@ -1,5 +1,5 @@
-//! Enqueues a copy of a job, optionally with edited data. The data is never converted from text, so its numbers are not
-//! rounded.
+//! Enqueues a copy of a job, optionally with edited data. The data is kept as text throughout, because parsing it as
+//! JSON and writing it back could round its numbers.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 

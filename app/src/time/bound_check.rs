@@ -78,7 +78,7 @@ pub struct BoundChecks {
 }
 
 impl BoundChecks {
-    /// Returns the previous result `before`, extended by each estimate in `nodes` that it does not contain yet.
+    /// Returns the checks in `before`, updated with any new clock estimates in `nodes`.
     pub fn from_nodes(nodes: &[NodeView], before: Option<&Self>) -> Self {
         let mut pairs = Vec::new();
         for node in nodes {

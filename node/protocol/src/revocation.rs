@@ -16,16 +16,17 @@ use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Reader, put_varint};
 
-/// The first log format with senders and revocations.
+/// The first log format in which a record can name the connection that sent it, and connections can be revoked.
 pub const REVOCATIONS_FORMAT: u32 = 5;
 /// Maximum number of names in one revocation. To revoke more names, a client sends several revocations.
 pub const MAX_REVOKED_NAMES: usize = 1_000;
 /// The reason text in the `ERR unavailable` reply to any change request on a revoked connection.
 pub const REVOKED_REASON: &str = "this connection is revoked, so nothing was changed: open a new one";
-/// The `POST /import` header that names the request, so that the client can revoke it like a named connection. The
-/// value is the name, a space, and a [`Sender::opened_index`].
+/// The header that gives a `POST /import` request a name, so that the client can later revoke the request as it would a
+/// connection. The value is the name, a space, and a [`Sender::opened_index`].
 pub const HEADER_CONNECTION: &str = "wiber-connection";
-/// The header of `POST /import` with the names to revoke first, separated by spaces.
+/// The header of `POST /import` that lists the connections to revoke before the import. It holds their names, separated
+/// by spaces.
 pub const HEADER_REVOKE: &str = "wiber-revoke";
 
 /// The random name that a client gives one of its connections. Its text is 16 hexadecimal digits.
@@ -72,7 +73,7 @@ impl FromStr for ConnectionName {
 /// The named connection on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// A hash of the user's name. Each user revokes only its own connections.
+    /// A hash of the user's name. It ensures that a user can revoke only their own connections.
     pub user: u16,
     pub name: ConnectionName,
     /// A log index that was committed before the client sent its first change on this connection. So any revocation of
@@ -101,8 +102,10 @@ impl Sender {
 pub struct Revocation {
     /// See [`Sender::user`].
     pub user: u16,
-    /// Whether the user has the right to delete records. If so, the revocation is accepted even on a full disk, like a
-    /// deletion. Otherwise a client that must revoke a connection before it retries a deletion could not free the disk.
+    /// Whether to accept the revocation even on a full disk. Set if the user has the right to delete records.
+    ///
+    /// A client must revoke its old connection before it retries a deletion. If a full disk refused the revocation, the
+    /// client could never free any space.
     pub is_urgent: bool,
     pub names: Vec<ConnectionName>,
 }

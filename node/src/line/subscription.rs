@@ -256,8 +256,8 @@ impl Subscription {
         pause.is_some()
     }
 
-    /// Yields to other tasks. The semaphore limits how many busy subscriptions run ahead of those tasks. See
-    /// [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
+    /// Lets other tasks run. The semaphore limits how many busy subscriptions can be ahead of them in the scheduler's
+    /// queue. See [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
     async fn await_turn(&self) {
         let _turn = self.clients.turns.acquire().await;
         tokio::task::yield_now().await;

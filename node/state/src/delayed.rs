@@ -14,7 +14,7 @@ pub(super) type DelayedKey = (Arc<str>, Arc<str>);
 /// When a delayed record is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DueTime {
-    /// A time of the replicated clock.
+    /// A time on the replicated clock, which counts the cluster's running time in milliseconds.
     ClockMs(u64),
     /// A cluster time, in microseconds since the Unix epoch.
     ClusterUs(i64),
@@ -122,9 +122,10 @@ impl DelayedIndex {
         true
     }
 
-    /// Makes the records due `gap_ms` earlier. Affects only due times of the kind `DueTime::ClockMs`, except for
-    /// `DueTime::NEVER`. `clock_ms` is the current time of the replicated clock. Records that become overdue keep their
-    /// order.
+    /// Brings the due times of the delayed records forward by `gap_ms`. Records that become overdue keep their order.
+    /// `clock_ms` is the current time of the replicated clock.
+    ///
+    /// Only due times of the kind `DueTime::ClockMs` change, and `DueTime::NEVER` stays as it is.
     pub(super) fn shorten_delays(&mut self, gap_ms: u64, clock_ms: u64) {
         let by_clock = self
             .by_name

@@ -24,8 +24,9 @@ pub enum Filter<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRange {
     pub offsets: Range<u64>,
-    /// The index of the log entry that first stored the record. Set only if the record has a row in the topic's table.
-    /// The value is copied from that row, because the row is deleted as soon as a newer record replaces this record.
+    /// The index of the log entry that first stored the record, or `None` if the record has no row in the topic's
+    /// table. It is copied here because the row may be gone by the time of the read: a row is deleted as soon as a
+    /// newer record replaces its record.
     pub address: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! The index of the log: its segments (`segment.rs`), lookups in them (`places.rs`), and the jobs that keep their files up
-//! to date (`jobs.rs`).
+//! The index of the log: its segments (`segment.rs`), lookups in them (`places.rs`), and the pending writes and
+//! deletions of their files (`jobs.rs`).
 
 mod jobs;
 mod places;
@@ -55,14 +55,15 @@ impl Index {
         self.growing.bytes
     }
 
-    /// Adds a sealed segment, and queues the job that saves it.
+    /// Adds a sealed segment, and queues a request to write it to a file.
     pub(crate) fn push(&mut self, segment: Arc<SealedSegment>) {
         self.segments.push_back(segment.meta.clone());
         self.jobs.push_back(IndexFileJob::Save(segment));
     }
 
-    /// Deletes the segments up to the log entry `last_index`, and queues the job that deletes their files. Returns the
-    /// `LogId` of the entry `last_index`. Returns `None` if the node never had these segments, because it started from
+    /// Deletes the segments up to the log entry `last_index`, and queues a request to delete their files.
+    ///
+    /// Returns the `LogId` of that entry. Returns `None` if the node never had these segments, because it started from
     /// a snapshot.
     pub(crate) fn cut(&mut self, last_index: u64, cut_entry: Option<u64>) -> Option<LogId> {
         let count = self.segments().position(|meta| meta.last.index == last_index)? + 1;

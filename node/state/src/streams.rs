@@ -1,5 +1,5 @@
-//! The replicated state of NATS streams: their definitions, their clock, and the leader tasks. A stream's messages are
-//! stored elsewhere, as the records of the stream's topic.
+//! The replicated state of NATS streams: their definitions, their clock, and the work that is queued for the leader. A
+//! stream's messages are stored elsewhere, as the records of the stream's topic.
 
 mod advisory;
 mod changes;
@@ -84,14 +84,14 @@ pub struct Streams {
     /// pending messages were deleted. See `consumers/all/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
     pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
-    /// The serial number of the last leader task or advisory.
+    /// The last sequence number given to a NATS advisory (an event message) or to a task queued for the leader.
     last_serial: u64,
     /// `(subject pattern, stream)` for the streams that store advisories. `update_derived_fields` computes this field
     /// and `longest_window_ms` from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
-    /// The pending leader tasks. Unlike the other fields, they are saved incrementally: each index segment stores only
-    /// their changes.
+    /// The tasks that are waiting for the leader to run them. The other fields are saved in full, but for these tasks
+    /// each index segment stores only what has changed.
     pub tasks: LeaderTasks,
     /// The events of the current entry, to be sent to core NATS subscribers.
     pub(crate) news: Vec<StreamEvent>,
@@ -113,7 +113,7 @@ impl Streams {
             .is_some_and(|stream| stream.definition.rules.by_interest)
     }
 
-    /// Returns a copy for a checkpoint, without the leader tasks and `news`.
+    /// Returns a copy for a checkpoint. It omits `tasks`, which are saved separately, and `news`, which is never saved.
     pub(crate) fn without_tasks(&self) -> Self {
         Self {
             by_name: self.by_name.clone(),
@@ -168,7 +168,7 @@ impl Streams {
         self.by_name.len() * size_of::<Stream>()
     }
 
-    /// Deletes the stream `name`. If `name` is a topic but not a stream, only removes its item in `reviews`.
+    /// Deletes the stream `name`. For a plain topic, only drops its entry in `reviews`, and keeps the topic.
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
         self.reviews.remove(name);
         self.copies.remove(name);

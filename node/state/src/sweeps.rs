@@ -2,8 +2,9 @@
 //!
 //! A request deletes as much as the work budget of its entry allows. The remaining work is queued here as a sweep. Each
 //! later batch does a part of that work, so other clients are served in between. The leader appends empty batches until
-//! all sweeps are finished. The port that received the request answers it once its node has applied the end of the
-//! sweep.
+//! all sweeps are finished.
+//!
+//! The client gets its answer once the sweep has finished on the node that received the request.
 
 mod form;
 
@@ -22,19 +23,19 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// Returns a work budget worth about 4 ms. Each log entry has this budget twice: once for the queued sweeps, and once
-/// for the entry's own requests.
+/// Returns a work budget worth about 4 ms. Applying a log entry can spend one such budget on unfinished deletions, and
+/// a second one on the entry's own requests.
 pub(super) fn work_per_entry() -> WorkBudget {
     WorkBudget(purgeable_per_entry() * WorkBudget::REMOVAL_COST)
 }
 
-/// Returns how many records a purge can delete within one entry.
+/// Returns how many records a purge can delete while one log entry is applied.
 pub(super) fn purgeable_per_entry() -> u64 {
     if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
-/// Returns the budget that every request is guaranteed, even if its entry's budget is used up. This budget is enough to
-/// purge all versions of one key in a NATS key-value bucket.
+/// Returns how much deletion work any request may do, even if its log entry has used up its work budget. This is enough
+/// to purge all versions of one key in a NATS key-value bucket.
 pub(super) fn min_request_budget() -> WorkBudget {
     WorkBudget(work_per_entry().0 / 32)
 }
@@ -46,12 +47,13 @@ const MAX_SWEEPS: usize = 4_096;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sweeps {
     queue: VecDeque<Sweep>,
-    /// The topics of the sweeps with [`SweepTask::Deletion`].
+    /// The topics that are being deleted: each has a queued [`SweepTask::Deletion`].
     deleting: BTreeSet<Arc<str>>,
-    /// `(log index, topic, uncounted records)` for the most recently finished sweeps (see [`Sweep::uncounted`]). The
-    /// list is used only to build replies, and never affects `apply`.
+    /// The most recently finished deletions, each as `(log index of the request, topic, records deleted)`. The number
+    /// omits records that the request's outcome already counted (see [`Sweep::uncounted`]). The list is used only to
+    /// build replies, and never affects `apply`.
     ended: VecDeque<(u64, Arc<str>, u64)>,
-    /// The remaining work budget for the requests of the current entry.
+    /// How much more deletion work the requests in the current log entry may do.
     pub(super) work: WorkBudget,
 }
 
@@ -60,32 +62,34 @@ pub(super) struct Sweep {
     pub topic: Arc<str>,
     /// The log entry of the request that started the sweep, or `u64::MAX` if no request did.
     pub log_index: u64,
-    /// The number of records that the sweep has deleted and that the request's outcome did not count. `None` if the
-    /// outcome already counted all records.
+    /// How many more records this deletion has removed than the request's outcome reported. `None` if the outcome
+    /// already included all of them.
     pub uncounted: Option<u64>,
     pub task: SweepTask,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SweepTask {
-    /// Deletes the records that a purge selects. If the `bool` is true, the sweep then continues as [`Self::Pending`].
+    /// Deletes the records that a purge selects. If the `bool` is true, [`Self::Pending`] follows, to update the
+    /// consumers.
     Records(Purge, bool),
-    /// Removes deleted messages from the pending messages of the stream's consumers. The fields are
-    /// `(next consumer, next offset, purged subjects)`. The subjects are set only after a purge.
+    /// Makes the stream's consumers stop waiting for acknowledgements of deleted messages. The fields are `(next
+    /// consumer, next offset, purged subjects)`. The subjects are set only after a purge.
     Pending(Arc<str>, u64, Option<Pattern>),
-    /// Updates the topic's groups after their pending records were deleted. The fields are
-    /// `(next group, next offset, end offset)`. The end is exclusive.
+    /// Tells the topic's consumer groups that records of their pending jobs were deleted. The fields are `(next group,
+    /// next offset, exclusive end offset)`.
     Jobs(Arc<str>, u64, u64),
     /// Cancels the redriven jobs that match a purge. Otherwise these jobs would still be delivered from their dead
     /// letters. The `Key` is the next consumer to visit, and [`Purge::next`] is the next offset.
     Redriven(Key, Purge),
-    /// Finds the records whose jobs had already ended when `retention: done` was set on the topic. The fields are
-    /// `(next offset to check, owner)`. For a dead-letter topic, `owner` is the consumer that wrote the letters.
+    /// Catches up after `retention: done` is set on a topic: finds the records whose jobs have already ended. The first
+    /// field is the next offset to check. For a dead-letter topic, the second is the consumer that wrote the letters.
     Ended(u64, Option<Key>),
-    /// Deletes the messages that no consumer needs. The fields are `(next offset, again)`. If `again` is set, a second
-    /// pass follows.
+    /// Deletes the messages that no consumer needs. The first field is the next offset to check. The second is true if
+    /// another pass follows this one.
     Unwanted(u64, bool),
-    /// Removes the leader tasks for scheduled messages that were deleted from the start of the stream.
+    /// Cancels the schedules of messages that were deleted from the start of the stream, by removing the tasks that the
+    /// leader would run for them.
     Schedules,
     /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
@@ -106,14 +110,14 @@ impl Sweeps {
         self.queue.iter().any(is_meant)
     }
 
-    /// Returns whether `topic` is being deleted. The topic refuses new records meanwhile, because the sweep would delete
-    /// them.
+    /// Returns whether `topic` is being deleted. The topic refuses new records meanwhile, because they would be deleted
+    /// with it.
     pub(super) fn is_deleting(&self, topic: &str) -> bool {
         self.deleting.contains(topic)
     }
 
-    /// Returns how many records the sweeps of the request at `log_index` have deleted, in addition to the count in the
-    /// request's outcome. Returns `None` until the sweeps have finished.
+    /// Returns how many more records the request at `log_index` has deleted than its outcome reported. A large deletion
+    /// continues over later log entries, and this returns `None` until it has finished.
     pub(super) fn uncounted_deletions(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended
@@ -131,8 +135,8 @@ impl Sweeps {
         }
     }
 
-    /// Returns whether `topic` already has a sweep with the same kind of task as `task`. If so, an `Unwanted` task is
-    /// given a second pass, and an `Ended` task restarts from offset 0.
+    /// Returns whether a task of the same kind as `task` is already queued for `topic`. If so, makes that task cover
+    /// the new work too: an `Unwanted` task gets a second pass, and an `Ended` task restarts from offset 0.
     pub(super) fn rerun_if_queued(&mut self, topic: &str, task: &SweepTask) -> bool {
         let is_same =
             |sweep: &&mut Sweep| *sweep.topic == *topic && discriminant(&sweep.task) == discriminant(task);
@@ -179,5 +183,6 @@ impl Sweeps {
     }
 }
 
-/// `Some(count)` if a request continues as a sweep. `count` is the number of records still to delete, or 0 if unknown.
+/// `Some(count)` if a deletion is too large for one log entry, and continues in later ones. `count` is the number of
+/// records still to delete, or 0 if unknown.
 pub(super) type RemainingDeletions = Option<u64>;

@@ -1,9 +1,12 @@
-//! A topic's *table* has one *row* for each *tracked* record, such as a record with a key or a time to live. Only
-//! tracked records can be deleted from the middle of a topic. Other records therefore need no row, and use no memory of
-//! their own.
+//! A topic's *table* has one *row* for each record that must be *tracked* individually, such as a record with a key or
+//! a time to live. Only tracked records can be deleted from the middle of a topic. Other records need no row, and use
+//! no memory of their own.
 //!
-//! A *lasting* row never expires. A *released result* is a job's result in the topic `results.<queue>`. `table/row.rs`
-//! defines *light* rows.
+//! More terms:
+//!
+//! - A *lasting* row never expires.
+//! - *Light* rows with the same key count as one towards the limit on rows (see `table/row.rs`).
+//! - A *released result* is a job's result in the topic `results.<queue>`.
 
 mod form;
 mod keys;
@@ -38,7 +41,8 @@ fn fast_trim_max_rows() -> usize {
     if mutant::has_tiny_steps() { 2 } else { 256 }
 }
 
-/// The tracked records of a topic.
+/// A table with one row for each record that a topic tracks individually, such as a record with a key or a time to
+/// live.
 #[derive(Clone, Debug, Default)]
 pub struct RowTable {
     rows: PackedList<7, false>,
@@ -66,9 +70,9 @@ pub struct RowTable {
     removed: Vec<u64>,
     /// The offsets that the current `Topics::edit` has deleted from the middle of the topic.
     pub(super) dropped: Vec<u64>,
-    /// How many of the dropped rows were deleted because a newer record with the same key replaced them.
+    /// How many of the offsets in `dropped` were deleted because a newer record with the same key replaced them.
     pub(super) displaced: u64,
-    /// All rows below this offset have [`Life::Lasting`].
+    /// The rows below this offset never expire: they all have [`Life::Lasting`].
     lasting_below: u64,
     lasting_rows: u64,
 }
@@ -84,8 +88,10 @@ impl RowTable {
         self.keys.len()
     }
 
-    /// Returns how many rows count towards the limit of tracked records. Job results in `results.<queue>` do not count.
-    /// The other light rows (see `Row::is_light`) count at most once for each key.
+    /// Returns how many rows count towards the limit on the number of rows.
+    ///
+    /// Job results in `results.<queue>` do not count. Other rows that are marked `Row::is_light` count at most once for
+    /// each key.
     pub(super) fn rows_towards_limit(&self) -> u64 {
         let results = self.result_count();
         self.records()
@@ -156,7 +162,8 @@ impl RowTable {
         self.bytes
     }
 
-    /// Returns an upper bound for the encoded size of the keys. Light rows with the same key store it only once.
+    /// Returns an upper bound for the encoded size of the keys. Rows that are marked `is_light` store a shared
+    /// key only once.
     pub(super) fn key_bytes(&self) -> u64 {
         self.key_bytes + if self.light_rows > 0 { self.keys.bytes } else { 0 }
     }
@@ -166,8 +173,8 @@ impl RowTable {
         self.expiries.first().copied()
     }
 
-    /// Visits the next row of the sweep that starts when `keep_per_key` is lowered to `keep`. The sweep visits all
-    /// rows, and deletes the surplus records of each key. Returns false if no sweep is in progress.
+    /// Takes one step of the pass over all rows that starts when `keep_per_key` is lowered. The step visits the next
+    /// row, and deletes the records of its key beyond the new limit, `keep`. Returns false if no pass is in progress.
     pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
         let Some(offset) = self.sweep_offset else {
             return false;
@@ -203,8 +210,8 @@ impl RowTable {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // Lower `lasting_below` if this row lies below it. That can happen while checkpoints are loaded: after the date
-        // of an old row is corrected, a later checkpoint contains that old row again.
+        // The new row can lie below `lasting_below` while checkpoints are loaded: if an old row's date was corrected, a
+        // later checkpoint contains that row again.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.skip_non_expiring_rows();
@@ -256,8 +263,8 @@ impl RowTable {
             }
             self.rows.push(row.packed_numbers(key_id(numbers)));
         }
-        // Make the next checkpoint save all rows from `unsaved`, the first changed row, on. An earlier checkpoint has
-        // already saved some of these rows. Add those to `removed`, so that loading discards their old versions.
+        // `unsaved` is the offset of the first changed row. Make the next checkpoint save all rows from there on. Those
+        // that an earlier checkpoint has saved also go into `removed`, so that loading discards their old versions.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
@@ -268,8 +275,7 @@ impl RowTable {
         self.lasting_rows > 0
     }
 
-    /// Returns the oldest row that can expire. Skips the *lasting* rows, which never expire, at the table's start. Call
-    /// this only if the table starts with a lasting row.
+    /// Returns the oldest row that can expire. Call this only if the table's first row never expires.
     pub(super) fn first_expiring(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }

@@ -11,7 +11,7 @@ const CLOCK_STEP_THRESHOLD_NS: i64 = MS;
 pub struct Now {
     pub mono_ns: i64,
     pub wall_ns: i64,
-    /// Maximum time between the readings of the two clocks.
+    /// An upper bound on how much time passed between reading one clock and reading the other.
     pub reading_ns: i64,
     /// The offset that fault injection added to the wall clock.
     pub injected_ns: i64,

@@ -21,18 +21,21 @@ const SCARCITY_THRESHOLD_BYTES: usize = 24 << 20;
 /// While a reservation waits for memory, clients are disconnected until the total is down to this value. The largest
 /// page then fits.
 const EVICTION_TARGET_BYTES: usize = 2 * SCARCITY_THRESHOLD_BYTES;
-/// Large pages must leave this much of the budget free for everything else.
+/// How much of the memory budget must stay free when a large page of records is reserved, so that other work can go on.
 const LARGE_PAGE_HEADROOM_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
 pub(super) struct Budget {
     total: AtomicUsize,
-    /// `receiving`, `held_back` and `reserved` count the memory that is freed even if no client reads.
+    /// This field, `held_back` and `reserved` count memory that will be freed without any client having to read.
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
-    /// One queue for each kind of `Need`, and a separate queue for each client's first record. The heads of the queues
-    /// take turns. So many new streams cannot delay a request, or an existing stream whose client keeps reading.
+    /// The queues in which reservations wait for memory: one for each kind of `Need`, and one for the first record of
+    /// every client.
+    ///
+    /// The queues take turns. This keeps a flood of new streams from delaying requests, or existing streams whose
+    /// clients keep reading.
     queues: [Mutex<()>; 5],
     turn: Mutex<()>,
     awaited: AtomicUsize,
@@ -146,8 +149,8 @@ impl Budget {
         loop {
             let released = self.released.notified();
             let within = |reserved: usize| {
-                // Avoid a deadlock. A half-received line needs a reservation before it can be completed and freed. So
-                // the memory of these lines must not block every reservation: ignore it while nothing else is reserved.
+                // While nothing is reserved, ignore the memory of half-received lines. Those lines need a reservation
+                // before they can be completed and freed, so counting them could block every reservation forever.
                 let ignored = if reserved == 0 {
                     self.receiving.load(SeqCst)
                 } else {

@@ -22,7 +22,8 @@ use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, format_fields
 
 use crate::openapi::Route;
 
-/// The paths that are not audited. A POST to them only publishes, reads, answers or signals a job, or logs in.
+/// The paths that are not audited, because a POST to them is routine traffic: a publish, a read, a login, or an answer
+/// or signal for a job.
 const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
     "/api/conversations/messages",
@@ -198,8 +199,9 @@ pub(super) async fn log(
     response
 }
 
-/// If the request is audited, wraps its body so that the audit line shows the arguments in it. The wrapper hides the body's
-/// size, so `body::limit` calls this function after its own checks.
+/// Wraps the body of an audited request, so that the body's arguments are copied into the audit line.
+///
+/// The wrapper hides the body's size. So `body::limit` checks the size first, and then calls this function.
 pub(super) fn capture_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;

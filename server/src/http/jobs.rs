@@ -66,14 +66,14 @@ struct Pull {
     /// How long to wait if none is ready. The default is 0.
     #[schemars(with = "Option<u64>", range(max = "MAX_PULL_WAIT_MS"))]
     wait_ms: u64,
-    /// The worker's name, which the attempts of a queue's jobs show.
+    /// The worker's name. It is shown with each attempt that this worker makes at a queue's job.
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
     /// With `worker`, the machine on which it runs.
     worker_host: Option<String>,
-    /// With `worker`, says that the worker skips stored steps. Only such a worker may write steps and receive jobs that have
-    /// steps.
+    /// Declares that the worker supports steps: it skips those that an earlier attempt has stored. Only such a worker
+    /// may store steps, or receive jobs that have steps. Needs `worker`.
     #[schemars(with = "Option<bool>")]
     steps: bool,
 }
@@ -142,7 +142,8 @@ struct Ack {
     result_type: Option<String>,
     /// With `receipt`, up to 1,000 messages for the same commit, as in `/api/batch`.
     messages: Option<Vec<BatchMessage>>,
-    /// Instead of `receipt`, the offset to acknowledge. This also counts after the record was delivered again.
+    /// The offset to acknowledge, as an alternative to `receipt`. It works even if the record has since been delivered
+    /// again.
     offset: Option<u64>,
     /// With `offset`, every offset from there to this one is acknowledged, both included.
     through: Option<u64>,
@@ -228,7 +229,8 @@ struct Nack {
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// The join whose children have caused the error. A retry of the job reruns the children that have no result.
+    /// If failed child jobs caused the error, the join (the job's wait for its children) that they belong to. Retrying
+    /// the job reruns those of its children that have no result.
     join: Option<String>,
 }
 
@@ -265,7 +267,8 @@ struct Defer {
     /// The time until the next delivery.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: u64,
-    /// With `lane` or `group`, no other job of the same lane or group starts during the delay. The default is `job`.
+    /// What the delay applies to. The default, `job`, delays only this job. With `lane` or `group`, no other job of the
+    /// same lane or group starts during the delay either.
     scope: Option<DeferScope>,
 }
 
@@ -323,7 +326,8 @@ struct Reject {
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// The join whose children have caused the error. A retry of the job reruns the children that have no result.
+    /// If failed child jobs caused the error, the join (the job's wait for its children) that they belong to. Retrying
+    /// the job reruns those of its children that have no result.
     join: Option<String>,
 }
 

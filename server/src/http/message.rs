@@ -28,7 +28,7 @@ pub(super) struct Message {
     pub(super) headers: Vec<(String, String)>,
 }
 
-/// A message as the arguments of a server function.
+/// A message to publish, given as the arguments of a server function.
 #[derive(JsonSchema)]
 pub(super) struct Content {
     /// The message. Without `text` and `data`, it is empty.
@@ -36,7 +36,7 @@ pub(super) struct Content {
     /// The message in base64, instead of `text`.
     #[schemars(with = "Option<String>")]
     data: Option<Vec<u8>>,
-    /// The headers of the message. A request for a reply cannot have any.
+    /// The headers of the message. A message that is sent as a request, to await a reply, cannot have any.
     headers: Option<BTreeMap<String, String>>,
 }
 

@@ -75,7 +75,7 @@ pub fn origin(axis: &Axis) -> i64 {
     axis.lo.max(0) / 1_000 * 1_000
 }
 
-/// Returns the x coordinate at which the window begins.
+/// Returns the x coordinate at which the visible part of the log begins.
 pub fn window_start_x(axis: &Axis) -> i64 {
     axis.lo - origin(axis)
 }

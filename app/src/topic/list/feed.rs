@@ -1,7 +1,7 @@
-//! Loads the window of the list, one request at a time.
+//! Loads the part of the message list that the page shows, one request at a time.
 //!
-//! The live tail does not use a subscription, because a node would then send every message of a busy topic. Instead, the
-//! page requests the newest previews when the cluster's log has grown, and pauses between requests.
+//! To follow new messages, the page polls: whenever the cluster's log has grown, it requests the newest previews, with
+//! a pause between requests. It does not subscribe, because a node would then send every message of a busy topic.
 
 mod triggers;
 
@@ -30,8 +30,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// more.
 const LONG_POLL_PAUSE: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
-/// The pause after skipping [`FLOOD_MESSAGES`] messages or more. At that rate, each answer replaces the whole list, and the machine
-/// is already busy.
+/// The pause between polls after a poll had to skip at least [`FLOOD_MESSAGES`] messages. When messages arrive that
+/// fast, each answer replaces the whole list, and the machine is already busy.
 const FLOOD_POLL_PAUSE: Duration = Duration::from_secs(3);
 const FLOOD_MESSAGES: u64 = 2_000;
 
@@ -47,18 +47,19 @@ pub(super) enum Tail {
 pub(crate) struct Feed {
     pub(crate) topic: Topic,
     pub(crate) window: RwSignal<Window>,
-    /// The URL parameters that produced the current window. After the URL changes, this field keeps the old parameters
-    /// until the new messages arrive.
+    /// The URL parameters for which the listed messages were loaded. After the URL changes, this field keeps the old
+    /// parameters until the new messages arrive.
     pub(super) opened: RwSignal<TopicPageQuery>,
     pub(super) tail: RwSignal<Tail>,
     pub(super) running: RwSignal<Option<Request>>,
     pub(super) failed: RwSignal<Option<(Request, ApiError)>>,
-    /// Whether the topic may have grown since the last request for its tail.
+    /// Whether the topic may have grown since its newest messages were last requested.
     pub(super) has_news: RwSignal<bool>,
     pub(super) is_resting: RwSignal<bool>,
     /// The offset where the next check for deleted messages starts. Rows from this offset on can be out of date.
     pub(super) unchecked: RwSignal<Option<u64>>,
-    /// The number of offsets that were skipped by the last `Tail` request that returned messages.
+    /// How many offsets the list jumped over to reach the newest messages, in the last `Tail` request that returned
+    /// any.
     pub(super) skipped: RwSignal<u64>,
     /// Whether the last answer came from a node's local state, without confirmation by a majority.
     pub(super) is_local: RwSignal<bool>,
@@ -129,7 +130,7 @@ impl Feed {
         self.scroller.show_end();
     }
 
-    /// Loads the page before or after the window, unless the user is already waiting for a page.
+    /// Loads the page of messages before or after those in the list, unless the user is already waiting for a page.
     pub(super) fn extend(self, request: Request) {
         let left = self.window.with_untracked(if request == Request::Older {
             Window::older_count
@@ -195,7 +196,8 @@ impl Feed {
         }
     }
 
-    /// Keeps the visible messages in place during the next change of the window, unless the list follows the topic.
+    /// Keeps the visible messages in place on the screen when the list next changes. Does nothing while the list is
+    /// following new messages.
     pub(super) fn keep_position(self) {
         if self.tail.get_untracked() != Tail::Following {
             self.scroller.keep_position();

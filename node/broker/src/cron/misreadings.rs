@@ -23,8 +23,11 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// A step gets a warning if it runs more often than this percentage of the rate of a true interval. For example, `*/45`
-/// in the minute field restarts each hour. So it runs at :00 and :45, which is 150% of the rate of "every 45 minutes".
+/// A cron step such as `*/45` gets a warning if it fires more often than the interval that it suggests. This is the
+/// highest rate that is tolerated, in percent.
+///
+/// For example, `*/45` in the minute field restarts each hour, so it fires at :00 and :45. That is 150% of the rate of
+/// "every 45 minutes".
 const MAX_RUNS_PERCENT: usize = 110;
 
 /// Returns a warning if a schedule's cron `expression` probably does not do what its author meant.

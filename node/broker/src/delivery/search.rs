@@ -20,7 +20,7 @@ use crate::{
 /// After a search request has run for this long, it starts no further step. Otherwise a long search would delay the
 /// later commands on the same connection.
 const REQUEST_TIME_BUDGET: Duration = Duration::from_millis(400);
-/// One step reads at most `STEP_JOBS` jobs, and stops early once it reaches `STEP_BYTES`.
+/// One step of a search reads at most `STEP_JOBS` jobs. It stops earlier if it has read `STEP_BYTES` bytes.
 const STEP_JOBS: usize = 512;
 const STEP_BYTES: u64 = 4 << 20;
 
@@ -101,8 +101,8 @@ impl Replica {
         Ok((loaded.into_iter().zip(positions).collect(), next))
     }
 
-    /// Finds one job. The state normally has an entry (a *card*) for each job. This function also finds older jobs,
-    /// enqueued before their queue kept cards.
+    /// Finds one job. If the state has no entry for it, searches the log: the job may have been enqueued before its
+    /// queue began to keep state for each job.
     pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
         let find =
             |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
@@ -122,8 +122,9 @@ impl Replica {
         }))
     }
 
-    /// Looks up the serial of the job `id` among the older jobs. These jobs were enqueued before the queue kept a state
-    /// entry (a *card*) for each job. So their ids are read from the log, and cached in `older_ids`.
+    /// Finds the sequence number of the job `id` among the jobs that were enqueued before the queue began to keep state
+    /// for each job. The ids of these older jobs exist only in the log, so they are read from there and cached in
+    /// `older_ids`.
     async fn find_older_job_serial(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

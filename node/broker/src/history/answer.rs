@@ -32,8 +32,8 @@ impl Histories {
         })
     }
 
-    /// Returns the mark of each log index in `at`. Each index is first capped at the last entry that is both committed
-    /// and flushed.
+    /// Returns the log's fingerprint (its *mark*) at each index in `at`. An index that is too high is lowered to the
+    /// last entry that is both committed and flushed.
     pub(crate) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);

@@ -1,5 +1,5 @@
-//! Reports crashed jobs: jobs that became dead without an answer from their worker. Any worker of the queue can claim
-//! such a job, tell its application, and confirm the report.
+//! Reports crashed jobs: jobs that failed for good without an answer from their worker. Any worker of the queue can ask
+//! for such a job. It then tells its application about the crash, and confirms that it has done so.
 
 use std::sync::Arc;
 
@@ -13,8 +13,10 @@ use super::Session;
 use crate::{budget::output::Account, delivery::letter, refusal::GroupRefusal};
 
 impl Session {
-    /// Claims the next job of `queue` that has died without an answer. Every worker polls this method, so it must be
-    /// cheap: if there is no such job, it needs neither a commit nor a strong read.
+    /// Hands the caller the next crashed job of `queue`: one that failed for good without an answer from its worker.
+    ///
+    /// Every worker polls this method, so it must be cheap. If there is no such job, it needs neither a commit nor a
+    /// strong read.
     pub async fn claim_crash(
         &self,
         queue: &str,
@@ -29,8 +31,8 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
-        // Catch up with the leader before claiming. A crashed job can be claimed only a limited number of times. If
-        // this node were too far behind to read the job, one of those claims would be wasted.
+        // Catch up with the leader before asking for a crashed job. Each crashed job is handed out only a limited
+        // number of times, and one of those would be wasted if this node were too far behind to read the job.
         replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) = self
             .group_requests()
@@ -39,7 +41,7 @@ impl Session {
         else {
             return Ok(None);
         };
-        // Wait for the read index again, because this node may not have applied the dead letter of the claimed job yet.
+        // Catch up with the leader again, because this node may not have applied the crashed job's dead letter yet.
         replica
             .await_read_index()
             .await
@@ -66,8 +68,8 @@ impl Session {
     }
 }
 
-/// Describes a crashed job from its dead letter. Returns `None` if the record is not a dead letter of this queue, which
-/// happens if the dead-letter topic was deleted after the claim.
+/// Describes a crashed job from its dead letter. Returns `None` if the record is not a dead letter of this queue. That
+/// happens if the dead-letter topic was deleted between assigning the crash to a client and reading the record.
 fn crash_from_dead_letter(dead: Committed, key: &Key) -> Option<Crashed> {
     let (mut crashed, mut line) = (Crashed::default(), Vec::new());
     crashed.ticket = dead.offset;

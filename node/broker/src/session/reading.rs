@@ -144,8 +144,8 @@ impl Session {
             newest.take_if(|_| query.limit == 1);
             let (pages, end) = newest.get_or_insert((newest::Pages::new(), end));
             pages.push_back((line, charge));
-            // Move `next_offset` past the added result. The Rust library refuses a page that has a record at or above
-            // `next_offset`.
+            // Move `next_offset` past the job result that was just added to the page. The Rust library refuses a page
+            // that has a record at or above `next_offset`.
             end.next_offset = result.offset + 1;
         }
         Ok(Reading {
@@ -251,8 +251,8 @@ impl<'a> Reading<'a> {
         // Check the rights again. During the wait, the topic might have become a stream with subjects that the user has
         // no right to read.
         self.session.check_keys(query.topic, self.key)?;
-        // Once a record has been written, keep reporting the topic's offsets from that moment (`shown`). Records that
-        // are published later are not part of this read.
+        // Report the topic's offsets as they were when this read wrote its first record. `shown` holds them. Records
+        // that are published later are not part of this read.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
         for committed in &page {
             yield_if_slice_used().await;

@@ -15,13 +15,13 @@ use wiber_state::{Command, Key, Selector, State};
 
 use crate::rpc::link::Link;
 
-/// The leader keeps at most this many advance requests, and refuses further requests. Without an advance request, a
-/// delivery needs a commit of its own.
+/// Maximum number of requests for future messages that the leader keeps. It refuses any more. A delivery without such a
+/// request cannot share its message's commit, and needs one of its own.
 const MAX_ADVANCE_REQUESTS: usize = 128;
-/// The leader compares the waiting advance requests with only this many records at the start of each batch.
+/// How many records at the start of each batch the leader checks against the requests that wait for future messages.
 const COMPARED_RECORDS: usize = 32;
-/// How long the leader remembers an expired advance request. During this time, the requesting node can still learn that
-/// its request was never appended.
+/// How long the leader remembers a request for future messages after the request has expired. During this time, the
+/// requesting node can still learn that its request never reached the log.
 const EXPIRED_REQUEST_RETENTION: Duration = Duration::from_secs(5);
 
 struct AdvanceRequest {
@@ -34,13 +34,13 @@ struct AdvanceRequest {
     link: Option<Link>,
 }
 
-/// The waiting advance requests, keyed by their `receiver` id.
+/// The requests that wait for a consumer's future messages, keyed by their `receiver` id.
 #[derive(Default)]
 pub(crate) struct AdvanceRequests(Mutex<BTreeMap<u64, AdvanceRequest>>);
 
 impl AdvanceRequests {
-    /// Stores `record`, which is an advance request, so that a later batch of the Raft term `term` can include it.
-    /// Returns false if the request is refused.
+    /// Stores `record`, a request for a consumer's future messages, so that a later batch of the Raft term `term` can
+    /// include it. Returns false if the request is refused.
     pub(crate) fn store_request(
         &self,
         state: &State,
@@ -122,8 +122,8 @@ impl AdvanceRequests {
         }
         due.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         due.dedup_by(|a, b| a.0 == b.0);
-        // Copy the message's timestamps to the advance request. The request's time becomes the delivery time, which
-        // must not be earlier than the message's time.
+        // Give the waiting request the timestamps of the message that it will deliver. The request's time becomes the
+        // delivery time, and a delivery must not be dated before its message.
         let take = |(.., receiver, message): (_, _, u64, &Record)| {
             let Record {
                 ts_us,

@@ -29,16 +29,18 @@ const PART_BYTES: usize = 16 << 20;
 /// The pause between failed attempts to take a base (a full backup) doubles up to this limit. The pause matters because
 /// each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// Used instead of `LONGEST_PAUSE` while new entries cannot be restored because there is no base (full backup) before
-/// them.
+/// A shorter limit than `LONGEST_PAUSE`, for when a full backup is urgent: new log entries cannot be restored until one
+/// exists.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
-/// How long a new base waits for the stored pieces (files of log entries) to reach the base's last entry.
+/// How long a new full backup waits for the backed-up log to reach the full backup's last entry.
 const PIECES_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
-    /// Takes bases (full backups) and deletes old files, until this writer's claim on the store ends. If `has_begun` is
-    /// false, a `PermanentError` ends the backup. Once `has_begun` is true, that error is retried like any other.
+    /// Takes full backups and deletes old files, for as long as this process is the store's writer.
+    ///
+    /// A `PermanentError` ends the backup only while it is starting up (`has_begun` is false). Later, it is retried
+    /// like any other error.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
         let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
         loop {
@@ -119,8 +121,9 @@ impl Follower<'_> {
             parts.last_checksum = Some(entry.checksum());
         }
         parts.follows_gap = parts.follows_gap || !self.await_pieces();
-        // Check that no other writer has taken over the store, because a new writer deletes the parts of an unfinished
-        // base. Ignore an unreadable head file here: `watch` reports that error.
+        // Check that no other backup process has taken over the store, because it would delete the files of this
+        // unfinished backup. If the check fails for another reason, such as an unreadable head file, go on: `watch`
+        // reports that error.
         if let Err(error) = claim::check(self.store)
             && (error.is::<WouldMixBackups>() || error.is::<Changed>())
         {
@@ -165,11 +168,11 @@ impl Follower<'_> {
         Ok(progress.restorable_position().is_none() || progress.mending.is_some())
     }
 
-    /// Waits until the stored pieces (files of log entries) reach the new base's last entry. Returns false on a
-    /// timeout.
+    /// Waits until the backed-up log reaches the last entry of the new base (a full copy of the data). Returns false on
+    /// a timeout.
     ///
-    /// After a crash, the next writer fetches only the entries after the base. Without this wait, a crash could leave a
-    /// gap between the last stored piece and the base. The moments in that gap could never be restored.
+    /// After a crash, the backup resumes with the entries after the base. Without this wait, the entries just before
+    /// the base could stay missing, and nobody could restore to a point among them.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
         while !has_reached() && began.elapsed() < PIECES_TIMEOUT && self.pause(PAUSE / 5) {}
@@ -189,8 +192,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Warns if the oldest kept base has lost a file. The loss cannot be repaired, but the user should know if an expiry
-    /// rule deletes files earlier than `--keep` says.
+    /// Warns if a file of the oldest kept full backup is missing. The loss cannot be repaired, but the user should know
+    /// if an expiry rule of the store deletes files earlier than `--keep` says.
     fn check_oldest_base(&self) {
         let oldest = {
             let bases = &self.progress.lock().catalog.bases;
@@ -203,9 +206,10 @@ impl Follower<'_> {
         }
     }
 
-    /// Retries one request to the store while a base is taken, because restarting the whole base is expensive. Converts
-    /// a [`PermanentError`] into an ordinary error. The error could affect only one file, so it must not end the
-    /// backup.
+    /// Retries a single request to the store, because restarting the whole full backup is expensive.
+    ///
+    /// A [`PermanentError`] is not retried, and is returned as an ordinary error. It might concern only one file, so it
+    /// must not stop the continuous backup.
     fn retry_request<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;
         loop {

@@ -38,7 +38,7 @@ pub(super) struct PassResult {
     pub origin: SourceState,
 }
 
-/// The source at the start of a pass.
+/// The source NATS stream and its consumers, as they were when a round of copying began.
 pub(super) struct SourceState {
     stream: Stream,
     consumers: Vec<Consumer>,
@@ -125,8 +125,8 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
     })
 }
 
-/// Begins the pass, and deletes from the copy the messages that the source has deleted. Returns the source's stream as
-/// it was at that moment, and the state of the copy.
+/// Begins a round of copying. Messages that the source stream has deleted are deleted from the copy, too. Returns the
+/// source stream as it was at the start, and the state of the copy.
 async fn begin(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<(Stream, Answer)> {
     let stream = source.stream(name, false).await?;
     let config = stream.config.to_string();
@@ -169,8 +169,10 @@ async fn begin(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::
     Ok((stream, copy))
 }
 
-/// Deletes from the copy the messages that the source no longer has. Returns the source's state, the number of source
-/// messages up to the copy's last sequence, and the copy's state.
+/// Deletes from the copy the messages that the source stream no longer has.
+///
+/// Returns `(source stream, count, state of the copy)`. `count` is how many messages the source has up to the copy's
+/// last sequence number.
 async fn delete(
     source: &mut Source,
     target: &Target<'_>,

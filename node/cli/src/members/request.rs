@@ -120,7 +120,7 @@ pub(super) async fn change(
     mut request: ChangeRequest,
     hint: Option<&StartHint>,
 ) -> anyhow::Result<Members> {
-    // Ask the member that is being removed last, because it can stop before it relays the leader's answer.
+    // If a member is being removed, ask it last. It could shut down before it relays the leader's answer.
     nodes.sort_by_key(|node| node.id == request.id);
     let own = OwnCluster::new(&nodes);
     let mut failing_since = Instant::now();
@@ -226,7 +226,7 @@ async fn request_change(
         let reason = detail;
         return Ok(Answer::NoMajority { reason, unchanged });
     }
-    // Treat the outcome as unknown, because the node may have begun the change under an earlier leader.
+    // Treat the outcome as unknown: the node may already have begun the change before the leader changed.
     if code == StatusCode::PRECONDITION_FAILED {
         return Ok(Answer::Lost(detail));
     }

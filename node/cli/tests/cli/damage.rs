@@ -1,5 +1,5 @@
-//! Tests damage to the files, other than log segments, that a node needs to start. The tests run `wiber clean` to
-//! create the snapshot at the log's cut (its truncated start).
+//! Tests how a node handles damage to the files that it needs to start, except log segments. One of these files is the
+//! snapshot that replaces the deleted start of the log. The tests create it with `wiber clean`.
 
 use std::{fs, path::Path, time::Duration};
 

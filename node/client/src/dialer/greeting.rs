@@ -1,5 +1,6 @@
-//! Connects to a node and asks for its cluster id, before any other command. If the connection will carry changes, also
-//! gives the connection a name, so that it can be revoked.
+//! Connects to a node and asks for its cluster id, before any other command. A connection that will send writes also
+//! gets a name. The client can later use that name to revoke the connection, so that no late write from it takes
+//! effect.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -45,8 +45,9 @@ async fn a_body_follows_its_line_and_each_rejection_is_an_error_of_its_own() {
     tokio::join!(script, calls);
 }
 
-/// The first attempt got no answer. It can still arrive later, and store the message once the topic reaches the
-/// expected offset. So the client retries after a mismatch, unless the topic is already past that offset.
+/// An offset mismatch is not always final if the first attempt got no answer. That attempt can still arrive, and store
+/// the message once the topic reaches the expected offset. So the client keeps retrying, unless the topic is already
+/// past that offset.
 #[tokio::test]
 async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_beyond_the_expected_offset() {
     let node = FakeNode::start("n1").await;

@@ -120,8 +120,8 @@ pub fn restore_queue(plan: Plan) -> Outcome {
     })
 }
 
-/// Runs a simulation in a new thread. Once tiny sweeps (deletions in very small steps) are turned on in a thread, they
-/// cannot be turned off, so they would affect later simulations.
+/// Runs a simulation in a new thread, so that it cannot affect later simulations. A simulation can make deletions run
+/// in tiny steps, and that setting stays on for the rest of its thread's life.
 fn in_own_thread(simulate: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     std::thread::spawn(simulate)
         .join()
@@ -337,8 +337,8 @@ async fn run_full_simulation(world: &World) {
     if world.settings().nats == Some(Nats::FullWorkQueue) {
         return full_work_queue::run(&cluster).await;
     }
-    // Start fewer general clients if log format 2 adds its own clients, so that all simulations take about equally
-    // long.
+    // A simulation that switches to log format 2 starts extra clients for that format. Start fewer general clients
+    // then, so that all simulations take about equally long.
     let clients = match world.settings().format_2_after {
         _ if world.settings().nats == Some(Nats::Shop) => Clients::start_shop(&cluster),
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
@@ -366,8 +366,8 @@ async fn run_full_simulation(world: &World) {
     }
     faults.abort();
     if !world.settings().pairs.is_empty() {
-        // Keep requesting the switch of the log format: some pairs cannot finish without it, and the faults may have
-        // prevented it.
+        // Keep requesting the switch to the new log format, because the faults may have prevented it. Some of the
+        // tested pairs of features cannot finish in the old format.
         let cluster = cluster.clone();
         tokio::spawn(async move { switch_format(&cluster).await });
     }

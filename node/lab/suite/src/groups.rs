@@ -1,5 +1,5 @@
-//! Measures the rows `groups` and `work`: how many records one member processes per second, and the cost of three
-//! things: ordering by key, lanes, and idle groups.
+//! The `groups` and `work` benchmarks. They measure how many records one group member processes per second, and how
+//! much ordering by key, lanes and idle groups each cost.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 use std::time::Instant;
@@ -17,8 +17,8 @@ use super::{
 use crate::numbers::format_count;
 
 const KEYS: u64 = 10_000;
-/// The number of groups that must read past the backlog of the same locked key. Using several groups multiplies any
-/// state that grows with the backlog, so that it becomes visible in the nodes' memory use.
+/// The number of consumer groups that each have to skip the jobs waiting behind one locked key. If a group's state
+/// grows with the number of those jobs, several groups make the growth large enough to show in the nodes' memory use.
 const BLOCKED_GROUPS: u32 = 20;
 /// Maximum number of connections that create groups at the same time.
 const CREATORS: u64 = 50;
@@ -137,8 +137,8 @@ fn measure_lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures what the backlog of a locked key costs. Each group first locks the hot key, and must then read past that
-/// key's whole backlog.
+/// Measures the cost of many jobs that wait behind one locked key. Each group takes one job, which locks that key. To
+/// find its next job, the group must then skip all other jobs with the key.
 fn measure_hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (backlog, mut conn) = (bench.plan.topics, connect_to_leader(bench)?);
     send_all(&mut conn, backlog + 1, |n| {

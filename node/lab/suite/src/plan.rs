@@ -1,4 +1,4 @@
-//! The plan of a run: the rows to measure, their order, and the number of messages for each.
+//! The plan of a run: which benchmarks to run, their order, and the number of messages for each.
 
 use std::time::Duration;
 
@@ -161,7 +161,7 @@ pub(super) struct Plan {
     pub(super) messages: u64,
     pub(super) jobs: u64,
     pub(super) large_messages: u64,
-    /// Time limit for a single load in the speed rows.
+    /// Time limit for each load in the benchmarks that measure speed.
     pub(super) load_limit: Duration,
     pub(super) history_messages: u64,
     pub(super) topics: u64,
@@ -273,13 +273,13 @@ impl Plan {
         }
     }
 
-    /// Returns whether to run the load `name` of the row `jobs` or `conversations`. True if `only` is empty, or if
-    /// `name` contains one of its texts.
+    /// Returns whether to run the workload `name` in the `jobs` or `conversations` benchmark. True if the filter `only`
+    /// is empty, or if `name` contains one of the filter's strings.
     pub(super) fn has_load(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }
 
-    /// The rows to measure, grouped by session, in the order of [`Row`].
+    /// The benchmarks to run, in the order of [`Row`]. Those that share a cluster form one group.
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();

@@ -113,7 +113,7 @@ struct Sent {
 fn run(bench: &mut Bench<'_>, subscribers: usize, rate: u64, silent: bool) -> anyhow::Result<Delivered> {
     let leader = bench.cluster.await_settled()?;
     let nodes = bench.cluster.nodes();
-    // The ledger may not know all records of the topic, so ask the leader for the newest offset.
+    // Ask the leader for the newest offset, because the benchmark's own list of published records may be incomplete.
     let status = bench
         .cluster
         .status(leader)

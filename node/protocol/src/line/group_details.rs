@@ -11,7 +11,8 @@ use super::{
 };
 use crate::jobs::JobCounts;
 
-/// A consumer group with the counts of its jobs. It dereferences to the other fields.
+/// A consumer group with the counts of its jobs. The group's basic fields are in `line`, and are also reachable through
+/// `Deref`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(

@@ -1,4 +1,7 @@
-"""Collects the messages of a finish or a step. Refuses a message that would exceed the size limits of their commit."""
+"""Collects the messages to commit together with the end of a job or of a step.
+
+Refuses a message that would make that commit exceed the size limits.
+"""
 
 from __future__ import annotations
 

@@ -30,8 +30,8 @@ import { newTask, type Task, type TaskOptions } from "./task.js";
 
 const MAX_PAGE = 1_000;
 /**
- * True while `enqueue` calls `message`. `message` then skips the middleware, because `enqueue` runs it around the
- * commit.
+ * True while `enqueue` calls the method `message`. That method then skips the middleware, because `enqueue` itself
+ * runs the middleware around the commit.
  */
 let isEnqueueing = false;
 
@@ -115,7 +115,10 @@ export interface ListedJob {
   attempt: number;
   error: string | null;
   worker: string | null;
-  /** True if the job has the state "retrying" only because it sleeps in a wait or a join. */
+  /**
+   * True if the job is only waiting, for example for its child jobs. Its state is then "retrying", although it has
+   * not failed.
+   */
   sleeping?: boolean;
 }
 

@@ -1,6 +1,7 @@
-//! The portable form of a card, for restoring a queue from a backup. A normal card refers by number to its labels
-//! (interned names), its notes and its queue's register. Those numbers differ in the target cluster, so the portable
-//! form avoids them.
+//! The portable form of a job's stored state (`Card`), for restoring a queue from a backup.
+//!
+//! The normal form uses numbers to refer to the job's queue, to interned names, and to the records with its results and
+//! errors. Those numbers differ in the target cluster, so the portable form avoids them.
 
 use wiber_protocol::{
     codec::Compact,
@@ -15,15 +16,17 @@ use crate::shift::TimeShift;
 #[derive(Debug)]
 pub(crate) struct PortableCard {
     pub slot: Slot,
-    /// The card without its notes. The hashes of the card's unique name and key depend on the register number. Here
-    /// they are computed for register number 0.
+    /// The job's stored state, without the texts of its result, errors and steps.
+    ///
+    /// The hashes of the job's unique name and key normally depend on the queue's number. Here they are computed as if
+    /// that number were 0.
     pub card: Card,
     /// The text of each label.
     texts: Vec<Option<String>>,
 }
 
-/// The field of a card that refers to a note. `Error` has an index into the card's `runs`, and `Step` an index into its
-/// `steps`.
+/// Identifies a job's result, one of its errors, or one of its step values. Each of these is stored as a separate
+/// record. `Error` has an index into the job's `runs`, and `Step` an index into its `steps`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NotePlace {
     Result,
@@ -37,7 +40,8 @@ wire! { Compact:
 }
 
 impl Card {
-    /// Applies `shift` to the deadlines of the job's waits, and to the times in its claim to a unique name.
+    /// Applies `shift` to the deadlines of the job's waits. If the job has a unique name, also shifts the times stored
+    /// with that name.
     pub(crate) fn shift_deadlines(&mut self, shift: TimeShift) {
         if let Some(claim) = &mut self.claim {
             claim.series_ms = shift.shift_time(claim.series_ms);
@@ -54,8 +58,8 @@ impl Card {
         }
     }
 
-    /// Makes the field `place` refer to the note at `offset`. Returns `None` if that field does not exist or already
-    /// has a note.
+    /// Links the job's result, error or step value (`place` says which) to the record at `offset` that holds it.
+    /// Returns `None` if the job has no such field, or the field is already linked.
     pub(crate) fn attach_note(&mut self, place: NotePlace, (offset, bytes): (u64, u64)) -> Option<()> {
         match place {
             NotePlace::Result => {
@@ -108,8 +112,8 @@ impl Card {
             .chain(self.progress.as_mut().map(|progress| &mut progress.text))
     }
 
-    /// Converts the card's hashes from the portable form (register number 0) to the form for the register `number`, or
-    /// back. [`super::hash_in_register`] mixes the number in by XOR, so the same operation works in both directions.
+    /// Converts a job's hashes between their portable form and their form in the queue `number`. The two differ by an
+    /// XOR with `number` (see [`super::hash_in_register`]), so the same operation converts in both directions.
     fn convert_digests(&mut self, number: u64) {
         let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
         for digest in name
@@ -122,7 +126,8 @@ impl Card {
 }
 
 impl Jobs {
-    /// Converts a card to its portable form. Also returns `(place, offset)` for each note that the card had.
+    /// Converts a job's stored state to a portable form, which another cluster can restore. Also returns where the
+    /// job's result, errors and step values are stored, each as `(field, offset of its record)`.
     pub(crate) fn pack(
         &self,
         (number, slot): (u64, Slot),
@@ -153,8 +158,8 @@ impl Jobs {
         (PortableCard { slot, card, texts }, notes)
     }
 
-    /// Adds a packed card to the register `number`. Returns false, and changes nothing, if the slot is taken or the
-    /// card is invalid.
+    /// Restores a job's stored state from its portable form into the queue `number`. Returns false, and changes
+    /// nothing, if the state is invalid or the queue already has a job at that position.
     pub(crate) fn unpack(
         &mut self,
         number: u64,
@@ -188,8 +193,8 @@ impl Jobs {
         is_valid
     }
 
-    /// Makes the cards of a restored queue visible. Also schedules a pass over all these cards, which sets their
-    /// removal times.
+    /// Makes the jobs of a restored queue visible. Also schedules a pass over them, which sets when each job's stored
+    /// state is removed.
     pub(crate) fn activate_restored_cards(&mut self, number: u64) {
         self.edit(number, |register| {
             (register.is_arriving, register.unreviewed) =

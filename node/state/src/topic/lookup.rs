@@ -20,14 +20,15 @@ pub struct SegmentRange {
     pub runs: RunRange,
 }
 
-/// A range of the topic's offsets that cleaning has copied into one chunk. The range starts after the previous run's
-/// `last_offset`. Only records in spans need runs. A record with a row in the topic's table is found through the
-/// address in that row.
+/// A range of the topic's offsets whose records log cleaning has copied into one chunk. The range starts after the
+/// previous range's `last_offset`.
+///
+/// It is only needed for records that have no row in the topic's table. A row already says where its record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
-    /// A log index that the chunk covers, used to look up the chunk. The lookup still works after cleaning has copied
-    /// the chunk again.
+    /// The index of a log entry that the chunk replaces. (A chunk holds the records that log cleaning has copied out of
+    /// old entries.) This index finds the chunk, even after cleaning has copied it again.
     pub log_index: u64,
 }
 
@@ -69,7 +70,8 @@ impl Topic {
         run.map_or(self.high_watermark + 1, |run| run.base_offset)
     }
 
-    /// Returns the runs of the growing segment from the log entry `log_index` on.
+    /// Returns the log entries of the unsealed segment that contain records of this topic, from the entry `log_index`
+    /// on.
     pub(crate) fn growing_runs(&self, log_index: u64) -> impl Iterator<Item = Run> {
         let at = self.runs.partition_point(|run| run.log_index < log_index);
         self.runs[at..].iter().copied()
@@ -98,8 +100,8 @@ impl Topic {
             .or_else(|| Some(self.copied_run(offset)?.log_index))
     }
 
-    /// Updates the `copied` runs after cleaning has copied the record at `offset` into a chunk, so that readers can
-    /// find the record there. `log_index` is the chunk's first address.
+    /// Notes that log cleaning has copied the record at `offset` into a chunk, so that readers can find it there.
+    /// `log_index` is the first log index that the chunk covers.
     pub(crate) fn record_chunk_copy(&mut self, offset: u64, log_index: u64) {
         let runs = &mut self.rare_mut().copied;
         match runs.last_mut().filter(|run| run.log_index == log_index) {
@@ -114,8 +116,8 @@ impl Topic {
         }
     }
 
-    /// Drops the index data that a cut makes obsolete: the `segment_ranges` up to the log index `cut`, and the `copied`
-    /// runs that end before the topic's first offset.
+    /// Forgets where deleted records were stored, after the log was deleted up to the index `cut`. Drops the
+    /// `segment_ranges` up to that index, and the `copied` ranges that end before the topic's first offset.
     pub(crate) fn drop_obsolete_locations(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
         self.segment_ranges.shrink_to_fit();
@@ -124,8 +126,8 @@ impl Topic {
         }
     }
 
-    /// Moves the topic's runs into `rows`, the table of the segment that is being sealed. The topic keeps one
-    /// `SegmentRange` that points to them.
+    /// Moves the list of log entries that hold this topic's records into `rows`, the table of the segment being sealed.
+    /// The topic keeps only a `SegmentRange` that points to those rows.
     pub(crate) fn seal_runs(&mut self, segment: u64, rows: &mut Vec<(u32, u64)>) {
         let runs = std::mem::take(&mut self.runs);
         let Some(base_offset) = runs.first().map(|run| run.base_offset) else {
@@ -150,9 +152,10 @@ impl Topic {
         );
     }
 
-    /// Reports where the topic's live records are in the log, from the offset `start` on. Cleaning uses this
-    /// information. Calls `report(location, weight)` for each table row or range of records. Stops after `limit` rows
-    /// or spans, and then returns the `start` for the next call.
+    /// Tells log cleaning which parts of the log this topic still needs. Calls `report(location, weight)` for each
+    /// table row and each range of records, from the offset `start` on.
+    ///
+    /// Stops after `limit` rows or `limit` ranges, and then returns the `start` for the next call.
     pub(crate) fn report_live_records(
         &self,
         start: u64,

@@ -47,7 +47,8 @@ fn a_new_backup_of_the_folders_of_cb5e3030_is_restored_after_the_switch() {
     check_with(&restored, &expected_json(ARCHIVE), TOPICS, acknowledge_by_offset);
 }
 
-/// Compares each node's answers with those of the release, then continues to work with the data.
+/// Checks that each node gives the same answers as the earlier release that wrote the data. Then checks that the
+/// cluster can go on working with that data.
 pub(crate) fn check_released_data(cluster: &Cluster) {
     check_with(cluster, &expected_json(ARCHIVE), TOPICS, finish);
 }
@@ -133,8 +134,8 @@ pub(super) fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str)
     conn.check_answer(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
 }
 
-/// Continues with the archive's jobs. There are three keys with two jobs each. The keys differ in the state of their
-/// first job: one is done, one waits for a retry, and one is a dead letter that blocks (parks) its key.
+/// Continues to process the archive's jobs. There are three keys with two jobs each. For one key, the first job is
+/// done. For another, it waits for a retry. For the third, it is dead and blocks the second job.
 fn continue_jobs(conn: &mut Conn, topic: &str) {
     assert_eq!(pull(conn, topic), ["running 2"]);
     let answer = conn.ask(&format!("REDRIVE {topic} pay --all"));

@@ -21,12 +21,13 @@ pub(super) struct UnsharedReader {
     events: BoxStream<'static, Event>,
     /// Whether to hide the first `Connected` event, because the client was already connected.
     pub hides_connection: bool,
-    /// The node and the position, while connected.
+    /// The name of the connected node, and the subscription's position. `None` while disconnected.
     place: Option<(Arc<str>, u64)>,
     /// Whether the reader may start a feed. A feed reads at full speed, so it must not begin far from the end.
     is_near_end: bool,
-    /// The time when this reader was created. A record published since then counts as near the log's end. If the clock
-    /// is wrong, the reader only switches to a shared feed earlier or later.
+    /// The time when this reader was created. Receiving a record published after this time means that the reader has
+    /// almost caught up, and can switch to a shared feed. A wrong clock is harmless: it only moves that switch earlier
+    /// or later.
     began_us: i64,
 }
 
@@ -84,8 +85,8 @@ impl UnsharedReader {
                 SubscriptionEvent::ConnectedAfter { node, logical_time } => {
                     *place = Some((node.as_str().into(), logical_time.saturating_add(1)));
                 }
-                // `from == to` means that the pattern has lost some records, and its subscription continues. Do not
-                // start a feed at this position, because the feed would report the same deletion again.
+                // `from == to` means that some matching records were deleted, but the subscription continues. Do not
+                // start a shared feed at this position, because the feed would report the same deletion again.
                 SubscriptionEvent::Skipped { from, to } if *from == Some(*to) => self.is_near_end = false,
                 SubscriptionEvent::Skipped { .. } => (*place, self.is_near_end) = (None, false),
                 SubscriptionEvent::Disconnected { .. } => *place = None,

@@ -51,7 +51,8 @@ struct JobToAdd {
     #[schemars(with = "Option<String>")]
     data: Option<Vec<u8>>,
     headers: Option<BTreeMap<String, String>>,
-    /// A job is stored once per id within ten minutes. Without an id, the gateway makes one.
+    /// The job's id, which prevents duplicates: a second job with the same id within ten minutes is not stored. By
+    /// default, the gateway generates an id.
     #[schemars(with = "Option<MessageId>")]
     id: Option<String>,
     /// The key of the job: any text of 1 to 256 bytes.
@@ -74,13 +75,15 @@ struct JobToAdd {
     /// Replaces the queue's limit of attempts.
     #[schemars(range(min = 1))]
     max_deliveries: Option<u64>,
-    /// A name that the job holds until it has ended.
+    /// A name that prevents duplicates: the job holds it until it has ended. `on_duplicate` says what happens if
+    /// another job is enqueued with the same name meanwhile.
     unique: Option<String>,
     /// What happens if another job holds the unique name. The default is `keep`.
     on_duplicate: Option<OnDuplicate>,
-    /// With `replace`, the job is due at most this long after the first job of its series was enqueued.
+    /// Limits how long repeated use of `replace` can postpone a job. The job is due at most this long after the first
+    /// of the replaced jobs was enqueued.
     max_delay_ms: Option<u64>,
-    /// How long the result is kept. The default is an hour. With 0, the job does not ask for its result.
+    /// How long the job's result is kept. The default is an hour. With 0, no result is stored.
     keep_result_ms: Option<u64>,
 }
 
@@ -142,7 +145,7 @@ impl JobToAdd {
     }
 }
 
-/// A job that a step adds, or a child.
+/// A job that a running job enqueues, either with one of its steps or as its child.
 #[derive(JsonSchema)]
 pub(super) struct FurtherJob {
     /// The default is the queue of the running job.
@@ -152,7 +155,7 @@ pub(super) struct FurtherJob {
     job: JobToAdd,
 }
 
-/// Returns the keys of a job, followed by `others`.
+/// Returns the parameter names of a job, followed by `others`.
 const fn with_job_keys<const N: usize>(others: &[&'static str]) -> [&'static str; N] {
     let mut names = [""; N];
     let (of_job, own) = names.split_at_mut(JobToAdd::NAMES.len());
@@ -186,7 +189,8 @@ struct Enqueue {
     /// Instead of one job, 1 to 1,000 jobs with at most 2 MiB together. They are stored in one commit.
     #[schemars(length(min = 1))]
     jobs: Option<Vec<JobToAdd>>,
-    /// With `jobs`, messages to any topics for the same commit, as in `/api/batch`. An unmet `expect_key` refuses everything.
+    /// Messages for any topics, to store in the same commit as `jobs`. They have the same form as in `/api/batch`. If
+    /// the `expect_key` of one message is not met, nothing is stored.
     messages: Option<Vec<BatchMessage>>,
     #[schemars(flatten)]
     job: JobToAdd,
@@ -213,7 +217,7 @@ impl FromParams for Enqueue {
     }
 }
 
-/// A job that the queue has.
+/// The outcome of adding one job.
 #[derive(Serialize, JsonSchema)]
 struct AddedJob {
     /// For a duplicate, this is the id of the job that was kept.

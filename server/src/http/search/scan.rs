@@ -15,7 +15,7 @@ use super::fields::Fields;
 pub(super) const READ_BYTES: usize = 1 << 20;
 /// A scan stops after this time. It always covers at least one offset.
 const MAX_TIME: Duration = Duration::from_secs(1);
-/// The factor by which a span grows or shrinks.
+/// The factor by which a backward scan widens or narrows the range of offsets that it reads at a time.
 const SPAN_GROWTH_FACTOR: u64 = 4;
 /// The approximate size of a record's ids and times in a node's answer.
 const RECORD_OVERHEAD_BYTES: usize = 256;
@@ -37,8 +37,8 @@ const LISTING_BUDGET: Budget = Budget {
     records_per_read: 256,
 };
 
-/// `(records in offset order, next offset)`. The next offset is the offset of the next stored record, or the topic's end if
-/// there is none.
+/// The result of one read: the records in offset order, and the offset of the next stored record. If no record follows,
+/// that offset is the topic's end.
 pub(super) type Chunk = (Vec<RecordDetails>, u64);
 /// The matches, oldest first, and the offsets that were searched.
 type ScanResult = (Vec<Preview>, Range<u64>);

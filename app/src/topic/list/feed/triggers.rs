@@ -8,7 +8,7 @@ use crate::{
     topic::{list::request::Request, place::TopicPageQuery},
 };
 
-/// The minimum time between two checks for deleted messages within the window, in seconds.
+/// The minimum time between two checks of whether any listed messages were deleted, in seconds.
 const RECHECK_S: u32 = 2;
 /// Like `RECHECK_S`, but for search results, which are more expensive for the gateway to check.
 const RECHECK_SEARCH_S: u32 = 10;
@@ -109,8 +109,8 @@ fn follow_new_messages(feed: Feed) {
     });
 }
 
-/// Rechecks the window when the topic's counts show that messages were deleted. Expiry, compaction and a purge by key can
-/// delete messages within the window.
+/// Checks the loaded messages again when the topic's counts show that messages were deleted. Expiry, compaction and a
+/// purge by key can delete messages from the middle of the list.
 fn follow_deletions(feed: Feed) {
     let deleted = memo(move || {
         let topic = feed.topic.details.get()?;

@@ -10,8 +10,8 @@ use wiber_state::{Delivery, DeliveryGrant};
 
 use super::mailbox_of;
 
-/// The maximum total `weight` of the remembered results, about 6 MB. Above this limit, the oldest results are dropped.
-/// The requesting node can then get a dropped result only by applying the log.
+/// The memory limit for the remembered results, in units of `weight`. It comes to about 6 MB. Above it, the oldest
+/// results are dropped. A node that needs a dropped result must apply the log to get it.
 const MAX_WEIGHT: usize = 1 << 18;
 /// Results older than this are forgotten, because a node that needs a result asks within seconds. Without this limit,
 /// the results of ended tasks would pile up for hours.
@@ -19,8 +19,8 @@ const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct RecentResults {
-    /// Maps each mailbox to the `by_age` key of its newest result. Older results are not needed, because a task waits
-    /// for only one result at a time.
+    /// For each consumer task, by its mailbox id: the `by_age` key of its newest result. Older results are not needed,
+    /// because a task waits for only one result at a time.
     newest: BTreeMap<u64, u64>,
     /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
     by_age: BTreeMap<u64, (u64, u64, Vec<DeliveryGrant>)>,

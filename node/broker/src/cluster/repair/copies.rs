@@ -183,8 +183,8 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Answers [`Request::Entries`]. If no entries are found, fails instead of reporting that they are absent. Without
-    /// opening the log, this node cannot be sure that they are absent.
+    /// Answers [`Request::Entries`] without opening the log. If it finds no entries, it fails instead of answering that
+    /// there are none: only an opened log could tell for sure.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk, .. } = self.clone();
         let read =

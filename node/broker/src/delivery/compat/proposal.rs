@@ -1,4 +1,4 @@
-//! Writes the plan of a coordinator to the log.
+//! Writes to the log the deliveries and dead letters that a group's coordinator has planned.
 
 use std::sync::Arc;
 
@@ -22,18 +22,18 @@ use crate::{
 /// letters wait for a later plan.
 const DEAD_LETTER_BYTES: usize = 256 << 10;
 
-/// Writes the plans of one coordinator to the log.
+/// Writes to the log the deliveries and dead letters that one group's coordinator has planned.
 #[derive(Clone)]
 pub(super) struct Proposer {
     pub replica: Arc<Replica>,
     pub stamper: Arc<Stamper>,
     pub term: u64,
     pub key: Key,
-    /// The [`generation`] of the topic that the group belongs to.
+    /// The [`generation`] of the group's topic: how many times a topic of that name has been deleted.
     pub generation: u64,
 }
 
-/// A submitted plan and its result.
+/// A plan of deliveries and dead letters that was proposed to the log, and the result of its commit.
 pub(super) struct SubmittedPlan {
     pub plan: Plan,
     pub result: PublishResult,
@@ -80,8 +80,8 @@ impl Proposer {
             records.push(self.build_op_record(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // Add the `Deliver` action even if `offsets` is empty because the log has already counted all these
-            // attempts. The commit is still needed: it proves that this node is the leader before the records are sent.
+            // `offsets` is empty if the log has already counted all these attempts. Commit the `Deliver` action anyway:
+            // the commit proves that this node is still the leader before it sends the records.
             let offsets = plan.uncounted_ranges();
             records.push(self.build_op_record(GroupAction::Deliver { offsets }));
         }

@@ -1,5 +1,7 @@
-//! Handles damage to the log. A read that finds a damaged entry can wait until the entry is repaired. If recovery
-//! truncated the log because its end was damaged, this module keeps an upper bound on the ids of the lost entries.
+//! Handles damage to the log.
+//!
+//! A read that finds a damaged entry can wait until the entry is repaired. If the end of the log is damaged, recovery
+//! cuts it off. This module then remembers the highest id that a lost entry could have had.
 
 use std::{
     io,
@@ -54,16 +56,16 @@ impl LogStore {
         &self.shared.bound
     }
 
-    /// Returns the index of the first entry that recovery truncated from the log. Returns `None` once it is certain
-    /// that the log lacks no entry which this node had acknowledged.
+    /// Returns the index of the first entry that recovery cut from the log. Returns `None` once the log certainly
+    /// contains every entry that this node had acknowledged.
     pub(crate) fn first_possibly_lost_index(&self) -> Option<u64> {
         self.shared
             .lost_from
             .filter(|_| self.lost_entries_bound().is_above(self.last()))
     }
 
-    /// Stops reporting the entries that recovery truncated from the log's damaged end as lost. Waits until this is on
-    /// disk. See [`Log::settle_lost_tail`].
+    /// Clears the mark that says entries were lost when recovery cut off the log's damaged end. Waits until that change
+    /// is on disk. See [`Log::settle_lost_tail`].
     pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
         let (done, wait) = completion_channel();
         self.log.settle_lost_tail(done);

@@ -1,4 +1,4 @@
-//! A page of jobs for a member, in every log format.
+//! A page (one batch) of jobs to send to a group member. All log formats use this type.
 
 use wiber_state::Committed;
 

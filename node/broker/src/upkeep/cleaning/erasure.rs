@@ -100,8 +100,8 @@ impl Replica {
         unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
     }
 
-    /// Returns the log index up to which the running erasure deletes the log. If no erasure runs, returns the index of
-    /// the last cut, or 0 if there was none.
+    /// Returns the log index up to which the running erasure deletes the log. If no erasure runs, returns the index up
+    /// to which the log was last deleted, or 0 if it never was.
     pub(crate) fn erasure_end_index(&self) -> u64 {
         let cut = || Some(self.state.read().upkeep.cut?.index);
         self.running_erasure_end().or_else(cut).unwrap_or(0)

@@ -1,5 +1,5 @@
-//! Awaits and cancels a job in a cluster below log format 5. Such a cluster stores a job only as a record at an offset
-//! or as a delayed message.
+//! Awaits and cancels a job in a cluster whose log format is older than 5. Such a cluster keeps no separate state for a
+//! job: the job is just a record at an offset, or a delayed message.
 
 use std::time::Duration;
 
@@ -90,7 +90,8 @@ impl JobHandle {
         Ok(record)
     }
 
-    /// Cancels the job in a cluster below log format 5. Returns `None` if this handle cannot identify the job there.
+    /// Cancels the job in a cluster whose log format is older than 5. Returns `None` if this handle lacks the
+    /// information that such a cluster needs to identify the job.
     pub(super) async fn cancel_in_older_format(&self) -> Result<Option<Steered>, WorkError> {
         let mut steered = Steered::default();
         if let Some(offset) = self.offset {

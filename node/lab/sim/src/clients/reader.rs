@@ -117,8 +117,8 @@ impl Reader {
         let json = if is_json { " --json" } else { "" };
         let command = format!("READ {topic} --from {from} --limit {limit} --local{bytes}{json}");
         let Some((answer, node)) = self.send_read_command(&command).await else {
-            // There is no page. If the connection is still open, the node did answer, to report that retention deleted
-            // the records.
+            // No records came back. If the connection is still open, the node did answer: it reported that retention
+            // has deleted the records.
             return self.wire.is_some();
         };
         self.clients.cluster.run_oracle_checks();

@@ -19,7 +19,7 @@ const CONTEXT_BYTES: usize = 8;
 pub enum DamagePlace {
     AnySegment,
     LastEntry,
-    /// One of the two stored copies of the vote, or of the log's start position.
+    /// The vote and the log's start position are each stored twice. This damages one of those copies.
     Slot,
 }
 

@@ -1,4 +1,4 @@
-//! The jobs of one round. Every answer is checked.
+//! The workloads of one benchmark round. They check every answer that they get.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{figures::median, plan::Plan};
 
-/// The name and the unit of each job in the order of a round.
+/// The name and the unit of each workload, in the order in which a benchmark round runs them.
 pub(super) const JOBS: [(&str, &str); 8] = [
     ("core messages", "msg/s"),
     ("request and reply, p50", "µs"),

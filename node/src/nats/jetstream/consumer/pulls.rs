@@ -23,7 +23,7 @@ pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
     /// The number of requests that were ever added.
     pub added: u64,
-    /// The number of requests in `added` that were added with `ends_when_empty` false, and so wait for messages.
+    /// How many of the requests added so far are willing to wait for messages (`ends_when_empty` is false).
     added_patient: u64,
     /// Whether the consumer is deleted.
     pub is_closed: bool,
@@ -124,8 +124,8 @@ impl Pulls {
         taken
     }
 
-    /// Calls `serve` while hiding the newer requests, whose `serial` is `added` or higher. Afterwards they are put back
-    /// at the end of the queue.
+    /// Calls `serve` with only the older requests in the queue: those whose sequence number, `serial`, is below
+    /// `added`. Afterwards puts the newer requests back at the end of the queue.
     pub(super) fn with_oldest_requests<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
@@ -195,7 +195,8 @@ impl Pulls {
         unsure.is_none()
     }
 
-    /// Ends the requests that have `ends_when_empty` set and a `serial` below `added`. Sends `status` to each of them.
+    /// Ends the requests that do not wait for new messages (`ends_when_empty`), and sends `status` to each. Only
+    /// affects requests whose sequence number, `serial`, is below `added`.
     pub(super) fn end_no_wait_requests(&mut self, router: &mut Router, added: u64, status: &str) {
         self.waiting.retain(|pull| {
             let ends = pull.ends_when_empty && pull.serial < added;

@@ -38,8 +38,8 @@ impl<'a> AppliedAnswer<'a> {
 }
 
 impl State {
-    /// Stores a note (a job's result or error) if it belongs to `answered`, the worker's accepted answer that precedes
-    /// the note in the log entry. Otherwise drops the note.
+    /// Stores `record`, which holds a job's result or error. `answered` is the worker's accepted answer that precedes
+    /// `record` in the log entry. If `record` does not belong to that answer, it is dropped.
     pub(in crate::apply) fn apply_note(
         &mut self,
         record: &Record,
@@ -69,8 +69,8 @@ impl State {
             self.jobs
                 .cards
                 .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                    // Point the card at the note, even if the card already points at a result in `results.<queue>`. The
-                    // note is safer: it is kept as long as the card, whereas a result in that topic can expire early.
+                    // Make `record` the job's result, even if the job already has a result in `results.<queue>`. That
+                    // one can expire early, whereas `record` is kept as long as the job's stored state.
                     (Some(end), _) if end.state == JobState::Done && end.result_note_offset().is_none() => {
                         end.result = StoredResult::Note(offset);
                     }
@@ -83,9 +83,10 @@ impl State {
         is_used.then(|| self.add_note(record))
     }
 
-    /// If the note `record` is an empty result (no body and no error header), marks it as `EmptyNote` on the card, to
-    /// distinguish it from a missing result. Call this after the card refers to the note, and before
-    /// [`Self::add_note`].
+    /// Marks a job's result as empty in the job's stored state, so that it is not mistaken for a missing result. Does
+    /// so only if `record`, which holds the result, has no body and no error header.
+    ///
+    /// Call this after the stored state points to `record`, and before [`Self::add_note`] appends it.
     pub(super) fn mark_empty_result(&mut self, number: u64, slot: Slot, record: &Record) {
         let is_empty =
             record.body.is_empty() && record.headers.iter().all(|(name, _)| name != HEADER_RESULT_ERROR);
@@ -103,7 +104,8 @@ impl State {
         }
     }
 
-    /// Appends a note to the hidden topic of notes. The caller must store the note's offset in a card.
+    /// Appends a job's result, error or step value to the hidden topic that holds them. The caller must save the
+    /// record's offset in the job's stored state.
     pub(super) fn add_note(&mut self, record: &Record) -> PublishOutcome {
         if self.topics.next_offset(NOTES_TOPIC) == 1 {
             // Create the hidden topic with `retention: done`. Such a topic indexes every record, so notes can be
@@ -153,7 +155,7 @@ impl State {
         has_room.then(|| self.store_message_or_result(record, true))
     }
 
-    /// Deletes the notes that no card refers to any more.
+    /// Deletes the notes (records with job results, errors and step values) that no job refers to any more.
     pub(crate) fn delete_unused_notes(&mut self) {
         if !self.jobs.unused_notes.is_empty() {
             let offsets = std::mem::take(&mut self.jobs.unused_notes);

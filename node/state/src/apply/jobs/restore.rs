@@ -1,4 +1,5 @@
-//! Restores the notes and joins of a queue from a backup, and connects them to the queue's cards.
+//! Restores the data that a queue's jobs refer to from a backup: their results, errors and step values, and their waits
+//! for child jobs.
 
 use wiber_protocol::{
     job::ChildCounts,
@@ -13,8 +14,8 @@ use crate::{
 };
 
 impl State {
-    /// Stores a restored note and attaches it to its job's card. Drops the note if it cannot be attached, for example
-    /// because the job has expired while the restore was running.
+    /// Restores a record with a job's result, error or step value, and links it to that job. Drops the record if it
+    /// cannot be linked, for example because the job expired during the restore.
     pub(in crate::apply) fn restore_note(
         &mut self,
         number: u64,
@@ -35,7 +36,8 @@ impl State {
         }
     }
 
-    /// Releases the job in `slot` from its hold, if the earlier job with the same unique name ended during the restore.
+    /// Lets the job in `slot` run, if it was waiting for an earlier job with the same unique name and that job ended
+    /// during the restore.
     pub(in crate::apply) fn release_if_unblocked(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs
@@ -47,8 +49,10 @@ impl State {
         }
     }
 
-    /// Restores a join without its children. Returns false if `id` is taken. Also returns false if the parent's card
-    /// does not refer to the join, because nothing would ever remove such a join.
+    /// Restores a join, which is a parent job's wait for its child jobs. Does not restore the children.
+    ///
+    /// Returns false, and restores nothing, in two cases: `id` is taken, or the parent job does not refer to this join.
+    /// In the second case, nothing would ever remove the join.
     pub(in crate::apply) fn restore_join(&mut self, number: u64, id: u64, mut join: Join) -> bool {
         let parent = self.jobs.cards.get(number, Slot::Offset(join.parent.1));
         let fits = self.jobs.joins.get(id).is_none()

@@ -71,9 +71,9 @@ pub(crate) struct Backlog {
     /// while after the consumer has skipped the job.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that run concurrently with other jobs of the same key, because they started before `order: key` was
-    /// set. These jobs are listed in the wait queue of their key's lock. The lock has no owner until the last of them
-    /// stops.
+    /// The jobs that started before `order: key` was set, and so run at the same time as other jobs with their key.
+    ///
+    /// The key's lock lists them as waiting, although they run. No job gets the lock until all of them have stopped.
     out_of_turn: BTreeSet<u64>,
     /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
@@ -102,7 +102,8 @@ impl Backlog {
         }
     }
 
-    /// Stores the consumer's new format and definition. Call [`Self::configure_lanes`] to apply new settings to the lanes.
+    /// Stores the consumer's new definition, and the rules of the current log format. Call [`Self::configure_lanes`]
+    /// afterwards to apply new settings to the lanes.
     pub(crate) fn set_rules(&mut self, format_rules: FormatRules, definition: Arc<ConsumerDefinition>) {
         let updates_lanes = format_rules.updates_former_lanes() && !self.format_rules.updates_former_lanes();
         (self.format_rules, self.definition) = (format_rules, definition);
@@ -153,7 +154,7 @@ impl Backlog {
         self.next
     }
 
-    /// Returns the current offset of the search for new records.
+    /// Returns the offset from which the consumer looks for new records.
     pub(crate) fn position(&self, source: RecordSource<'_>) -> u64 {
         if self.is_idle {
             source.topic.high_watermark + 1
@@ -179,8 +180,9 @@ impl Backlog {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns how far the cursor can jump, given that a node has found no new job below `offset`. The jump stops at
-    /// the first cancelled job. With key locks or lanes, the cursor must not jump, so this returns its current offset.
+    /// Returns the offset that the cursor can jump to, once a node has found no new job below `offset`. The jump stops
+    /// at the first cancelled job. If the consumer uses key locks or lanes, no jump is allowed, and the result is the
+    /// cursor's current offset.
     pub(crate) fn max_skip_offset(&self, offset: u64) -> u64 {
         if self.uses_locks_or_lanes() {
             return self.next;
@@ -259,8 +261,10 @@ impl Backlog {
             && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped but that are not blocked by a
-    /// lock. These jobs either wait in a lane, or their key has been unlocked. Returns `None` if there are none.
+    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped and that no lock blocks. Returns
+    /// `None` if there are no such jobs.
+    ///
+    /// Each of these jobs either waits in a lane, or was skipped because its key was locked at the time.
     pub(crate) fn first_unblocked_offset(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -333,7 +337,7 @@ impl Backlog {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }
 
-    /// Removes the offsets from the front of `cancelled` whose records are already skipped or deleted.
+    /// Drops offsets from the front of `cancelled` for as long as their records are already skipped or deleted.
     pub(crate) fn trim_cancelled(&mut self, source: RecordSource<'_>) {
         while (self.cancelled.first()).is_some_and(|first| !self.is_stored_ahead(*first, source)) {
             self.cancelled.pop_first();

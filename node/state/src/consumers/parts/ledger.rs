@@ -30,7 +30,8 @@ use crate::{
     paged::PagedMap,
 };
 
-/// Maximum number of records that the cursor scans for the filter's next match, after each change of the consumer.
+/// After each change to a consumer with a filter, the cursor scans ahead for the next matching record. This is the most
+/// records that one scan visits.
 const MAX_LOOKAHEAD_RECORDS: usize = 256;
 /// Maximum number of dead jobs that the ledger lists. It keeps the jobs with the highest offsets.
 const MAX_LETTERS: usize = 262_144;
@@ -38,11 +39,13 @@ const MAX_MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// The number of jobs below the ledger's cursor. Offsets that were already deleted when counting began are
-    /// subtracted in advance, so that they never count as lost or cancelled.
+    /// The total number of jobs at offsets below `cursor`.
+    ///
+    /// Offsets that were already deleted when counting began are not jobs. The cursor will count them as it passes, so
+    /// they are subtracted in advance.
     jobs: i64,
-    /// The offset of the ledger's own cursor. No record between the consumer's position in the topic and this offset
-    /// matches the filter.
+    /// The offset up to which the ledger has scanned the topic. This may be ahead of the consumer's own position, but
+    /// none of the records in between match the consumer's filter.
     cursor: u64,
     /// Set if no record after the cursor matches the filter. The cursor is then treated as being at the topic's end,
     /// until a matching record arrives.
@@ -58,16 +61,16 @@ pub(crate) struct Ledger {
     /// The offset where the consumer began to read the topic.
     first: u64,
 
-    /// Maps the offset of each dead job to the offset of its open dead letter.
+    /// Maps the offset of each dead job to the offset of its dead letter, until that letter is redriven or dropped.
     letters: PagedMap<u64, u64>,
-    /// How many records the dead-letter topic had already lost when `dead` last rose from 0. This baseline is
-    /// subtracted when counting lost dead letters, because those losses predate every dead letter that is open now.
+    /// How many records the dead-letter topic had already lost when `dead` last rose from 0. None of those can be a
+    /// current dead letter, so this number is subtracted when counting lost dead letters.
     letters_lost_before: u64,
     /// The most recent offset ranges whose jobs were deleted before the cursor reached them. Each item has the form
     /// `((first, last), is_lost)`. If `is_lost` is false, the jobs count as cancelled.
     missed: VecDeque<((u64, u64), bool)>,
-    /// When the ledger began to count, no offset from here on was deleted yet. So for a consumer without a filter,
-    /// every offset from here on that is missing now was one of its jobs.
+    /// The topic had no gaps from this offset on when counting began. So if a later offset is missing now, it was one
+    /// of the consumer's jobs, unless the consumer has a filter.
     whole_from: u64,
 
     /// Collects the effects of the current change to the consumer, until `take_change_effects` removes them.
@@ -81,7 +84,8 @@ pub(crate) struct ChangeEffects {
     pub ends: Vec<(u64, JobState, u64)>,
     /// The offsets of the dead letters that were redriven or dropped, and that no job needs any more.
     pub letters: Vec<u64>,
-    /// Set if the consumer was moved or its filter has changed. The set of records that it needs can then be different.
+    /// Set if the consumer's position was moved or its filter was changed. The consumer may then need different
+    /// records.
     pub has_other_needs: bool,
 }
 
@@ -90,8 +94,8 @@ pub(crate) struct ChangeEffects {
 #[derive(Clone, Copy)]
 pub(crate) struct OpenJobs<'a> {
     pub backlog: &'a Backlog,
-    /// The number of unended jobs outside the backlog: pending jobs that are not parked, plus messages that a NATS
-    /// consumer has stopped redelivering.
+    /// The number of jobs that have been delivered but have not ended. It includes messages that a NATS consumer has
+    /// stopped redelivering. It excludes parked jobs, which have used up their attempts.
     pub others: u64,
     pub source: RecordSource<'a>,
 }
@@ -123,7 +127,8 @@ fn deleted_ranges(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Ra
 }
 
 impl Ledger {
-    /// Creates the ledger of a consumer whose search began at the offset `first`. `dead` is its number of dead jobs.
+    /// Creates the job counters for a consumer that began to read the topic at the offset `first`. `dead` is the
+    /// consumer's number of dead jobs.
     pub(crate) fn open(dead: u64, first: u64, unended: OpenJobs<'_>) -> Self {
         let mut ledger = Self {
             dead,
@@ -135,7 +140,7 @@ impl Ledger {
         ledger
     }
 
-    /// Resets the counters after the consumer was moved or its filter has changed.
+    /// Resets the counters after the consumer's position was moved or its filter was changed.
     pub(crate) fn restart(&mut self, unended: OpenJobs<'_>) {
         let OpenJobs { backlog, source, .. } = unended;
         let (topic, position) = (source.topic, backlog.position(source));
@@ -195,8 +200,8 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job as lost because the consumer had to forget it: the consumer has reached its limit of remembered
-    /// jobs. The topic is not told that the job ended, so it keeps the job's record.
+    /// Counts a job as lost, when the consumer drops it to stay within its limit of remembered jobs. The topic keeps
+    /// the job's record, because it is not told that the job ended.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
@@ -215,8 +220,8 @@ impl Ledger {
         &self.letters
     }
 
-    /// Remembers the dead letter of the job at `offset`, which is the newest record in the dead-letter topic `dead`.
-    /// Must be called before that job is counted as dead.
+    /// Remembers that the newest record in the dead-letter topic `dead` belongs to the job at `offset`. Must be called
+    /// before that job is counted as dead.
     pub(crate) fn record_dead_letter(&mut self, offset: u64, dead: &Topic) {
         if self.dead == 0 {
             self.letters_lost_before = dead.lost_and_cancelled().0;
@@ -234,9 +239,11 @@ impl Ledger {
         self.letters = PagedMap::default();
     }
 
-    /// Records that the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead letter, or
-    /// `None` if the dead letter is deleted. Dead letters up to the offset `inherited` are older than the consumer and
-    /// were never counted in `dead`, so they do not decrement it.
+    /// Updates the counts after the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead
+    /// letter, or `None` if that letter is deleted.
+    ///
+    /// Letters at offsets up to `inherited` are older than this consumer. They were never counted in `dead`, so they do
+    /// not decrement it.
     pub(crate) fn count_redriven_or_dropped(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
         if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
             self.dead -= 1;
@@ -248,11 +255,10 @@ impl Ledger {
         }
     }
 
-    /// Updates the counts for a dead job that does not become pending again. There are two cases:
+    /// Updates the counts when a dead job is dropped or redriven, but is not queued again.
     ///
-    /// - The job is dropped. It counts as cancelled.
-    /// - The job is redriven, but the same job is already waiting or pending. The total has then counted the job twice,
-    ///   so it is decremented.
+    /// A dropped job counts as cancelled. A redriven job is not queued if the same job is already waiting or pending.
+    /// The total then includes that job twice, so it is decremented.
     pub(crate) fn count_not_requeued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -261,7 +267,8 @@ impl Ledger {
         }
     }
 
-    /// Records that no job needs these dead letters any more, by adding them to the current change's effects.
+    /// Marks these dead letters as no longer needed by any job. They are reported with the effects of the current
+    /// change.
     pub(crate) fn release_letters(&mut self, letters: impl IntoIterator<Item = u64>) {
         self.news.letters.extend(letters);
     }
@@ -279,7 +286,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the number of jobs that were deleted before their delivery, and are in no counter yet.
+    /// Returns how many jobs were deleted before their delivery and have not been counted as lost or cancelled yet.
     fn uncounted_deleted_jobs(
         &self,
         OpenJobs {
@@ -305,9 +312,8 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // If there are more gone jobs than `lost + cancelled`, the rest were deleted because other consumers had
-        // finished those records. Without a filter, those records were also this consumer's jobs, so count them as
-        // lost.
+        // Any part of `gone` beyond `lost + cancelled` is records that were deleted because other consumers had
+        // finished them. If this consumer has no filter, they were its jobs too, so count them as lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -315,7 +321,7 @@ impl Ledger {
         }
     }
 
-    /// Counts each gone job (a job in no known state) as either lost or cancelled.
+    /// Counts each deleted job as either lost or cancelled. A job is taken to be deleted if it is in no known state.
     pub(crate) fn classify_deleted_jobs(&mut self, unended: OpenJobs<'_>) {
         let gone = self.uncounted_deleted_jobs(unended);
         let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
@@ -336,7 +342,7 @@ impl Ledger {
         open_letters: u64,
     ) -> EndCounts {
         let (lost, cancelled) = self.lost_and_cancelled(self.uncounted_deleted_jobs(unended), unended);
-        // If an open dead letter is deleted, its job counts as lost or cancelled.
+        // If a dead letter is deleted before it is redriven or dropped, its job counts as lost or cancelled.
         let deleted = self.dead.saturating_sub(open_letters);
         let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
         let lost_letters = deleted.min(all_lost.saturating_sub(self.letters_lost_before));
@@ -348,11 +354,11 @@ impl Ledger {
         }
     }
 
-    /// Advances the ledger's cursor to the consumer's search position. With a filter, advances it further to the next
+    /// Moves the ledger's cursor up to the consumer's position. If the consumer has a filter, moves it on to the next
     /// matching record.
     ///
-    /// Looking ahead keeps the counts accurate. The ledger cannot test a deleted record against the filter. So every
-    /// record that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did not match.
+    /// Moving on keeps the counts accurate. A deleted record can no longer be tested against the filter, so any record
+    /// that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did not match.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: RecordSource<'_>) {
         if self.is_quiet {
             return;
@@ -372,8 +378,9 @@ impl Ledger {
         if cursor > old || is_quiet {
             let missed = count_deleted(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
-            // For a NATS consumer, remember the skipped ranges only if the topic has lost records. Without losses,
-            // skipping is normal: for example, a watcher of a key-value bucket constantly skips replaced records.
+            // For a NATS consumer, remember the deleted ranges only if the topic counts some of its records as lost.
+            // Other deletions are routine: for example, a watcher of a key-value bucket constantly skips replaced
+            // records.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
                 self.record_deleted_ranges(old..cursor, topic);
@@ -401,8 +408,10 @@ impl Ledger {
     }
 
     /// Returns `(offsets, state)` for the jobs that were deleted before their delivery, from the offset `first` on.
-    /// Also yields an empty range for each stored record that it visits, so that the caller can count the items to
-    /// limit its work. Call this only for a consumer without a filter.
+    /// Call this only for a consumer without a filter.
+    ///
+    /// The iterator also yields an empty range for each stored record that it visits. So a caller can limit the work by
+    /// limiting the number of items.
     pub(crate) fn missed_job_ranges<'a>(
         &'a self,
         first: u64,

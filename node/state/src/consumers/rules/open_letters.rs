@@ -47,7 +47,8 @@ impl Consumer {
         })
     }
 
-    /// Returns the open dead letters of the dead jobs among `offsets`, and the `created_index` of the dead-letter topic.
+    /// Returns the dead letters of the jobs at `offsets`, except those already redriven or dropped. Also returns the
+    /// `created_index` of the dead-letter topic.
     pub fn letters_of(&self, offsets: &[u64]) -> (Vec<Letter>, u64) {
         let letter = |&offset| {
             let known = self
@@ -79,8 +80,8 @@ impl Consumer {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether the dead-letter topic `dead` appears to hold an open letter from a deleted consumer that had the
-    /// same name. A letter is *open* if it is not marked as redriven or dropped.
+    /// Returns whether a deleted consumer with the same name seems to have left a letter in the dead-letter topic
+    /// `dead` that was neither redriven nor dropped.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }

@@ -43,9 +43,10 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A pulling worker's crash shows only as a timeout. So when the second-to-last attempt of a pulled job times out, the
-/// job is suspected of crashing workers, and its last attempt is isolated. This rule applies only after the job has had
-/// at least this many attempts.
+/// How many attempts a pulled job must have had before a timeout can make it run alone on a worker.
+///
+/// If a pulling worker crashes, the cluster sees only a timeout. So a job whose second-to-last attempt times out is
+/// suspected of crashing its workers, and its last attempt runs alone.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -76,9 +77,9 @@ impl Consumer {
                 }
             }
         }
-        // Remove the members whose process is frozen. A member counts as frozen if it normally extends its deadlines,
-        // but has let all its jobs time out. Before log format 5, the loop above has already removed the member at its
-        // first timeout.
+        // Remove the members whose process is frozen: they normally extend their deadlines, but have now let all their
+        // jobs time out. This matters only from log format 5 on. In older formats, the loop above removes a member at
+        // its first timeout.
         let frozen = self
             .holders
             .silent_members()
@@ -94,9 +95,11 @@ impl Consumer {
         self.remove_holder(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the expired deadlines of two kinds of jobs without a holder (member or pull): cancelled or deleted jobs,
-    /// and jobs in `PendingPlace::Watched`. The search for jobs to deliver never visits these jobs, so this function
-    /// runs after every change of a consumer.
+    /// Handles the expired deadlines of jobs that the search for jobs to deliver never visits. That is why it runs
+    /// after every change of a consumer.
+    ///
+    /// These jobs are assigned to no member or pull request. They are either cancelled, deleted, or in
+    /// `PendingPlace::Watched`.
     pub(super) fn expire_unheld_jobs(&mut self, context: &Context<'_>) {
         self.expire_watched_jobs(context);
         self.end_cancelled_or_deleted(context);
@@ -123,7 +126,7 @@ impl Consumer {
         self.schedule_dispatch(context.now_ms);
     }
 
-    /// Ends the attempts of the jobs in `PendingPlace::Watched` whose deadlines have passed.
+    /// Ends the overdue attempts of the jobs that are only waiting for their deadline (`PendingPlace::Watched`).
     fn expire_watched_jobs(&mut self, context: &Context<'_>) {
         while let Some(offset) = self.pending().first_due(WaitReason::Deadline, context.now_ms) {
             self.apply_transition(offset, Transition::Overdue, context);
@@ -131,14 +134,15 @@ impl Consumer {
         }
     }
 
-    /// Ends the attempt of a job that has no holder and is past its deadline, if the job still counts as running.
+    /// Ends the attempt of an overdue job that is not assigned to any member or pull request, if the job still counts
+    /// as running.
     pub(crate) fn end_overdue(&mut self, offset: u64, context: &Context<'_>) {
         if self.pending()[&offset].is_at_worker() {
             self.apply_transition(offset, Transition::Overdue, context);
         }
     }
 
-    /// Ends a membership or a pull, and makes its jobs wait for another holder.
+    /// Removes a group member or a pull request. Its jobs then wait to be delivered to another worker.
     pub(crate) fn remove_holder(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
         let Some(holder) = self.holders.get(number) else {
             return;

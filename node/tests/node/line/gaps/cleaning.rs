@@ -74,7 +74,7 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
         expect_offsets(&mut overtaken, &(1..=LARGE_RECORDS + 1).collect::<Vec<_>>());
     }
 
-    // Replace a record that cleaning has copied into a chunk.
+    // Overwrite a key whose record was already copied by log cleaning.
     let mut live = subscriber(&cluster, leader, "s.*");
     publish_keys(&mut conn, "s.keys", "a");
     ask_ok(&mut conn, "PUB s.plain third");
@@ -125,8 +125,8 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
             "{start}: {answer}"
         );
     }
-    // Retention has deleted the log beyond the position of this idle subscription. The subscription has missed no
-    // record, so it must continue.
+    // This subscription was idle while retention deleted the log past its position. None of the deleted records matched
+    // it, so it must continue.
     publish_keys(&mut conn, "s.lost", "b");
     expect_offsets(&mut idle, &[2]);
 }

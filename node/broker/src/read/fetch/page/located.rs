@@ -1,4 +1,5 @@
-//! Adds records to a page with the help of locators (`index/locators.rs`). Only the records' own bytes are read and checked.
+//! Adds records to a page without reading their whole log entry. Locators (`index/locators.rs`) say where each record
+//! lies, so only the record's own bytes are read and checked.
 
 use std::{
     io,
@@ -22,11 +23,11 @@ use crate::{
 const SHARED_READ_BYTES: usize = 16 << 10;
 
 impl Page {
-    /// Adds records until the page is full, or until no locator lists the next record. Returns whether any were added.
-    /// Blocks.
+    /// Adds records to the page by using locators, which list where each record lies inside a log entry. Stops when the
+    /// page is full, or no locator lists the next record. Returns whether any records were added. Blocks the thread.
     ///
-    /// An error means that the locator or the log is damaged. The locator is then discarded, and the caller reads the whole
-    /// entry. If the log is damaged, that read starts the repair.
+    /// If a read fails, the locator or the log is damaged. The locator is then discarded, and the caller reads the
+    /// whole entry instead. If the log is damaged, the caller's read starts the repair.
     pub(super) fn add_located(&mut self, reader: &LiveReader) -> bool {
         let first = self.records.len();
         while !self.is_full()

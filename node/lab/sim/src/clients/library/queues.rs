@@ -215,7 +215,8 @@ impl Program {
         self.world().settings().has_lanes && job.offset.is_multiple_of(5) && job.delivery < Some(3)
     }
 
-    /// Reports a delivery to the oracle, and returns whether the job is stuck.
+    /// Reports a delivery to the simulation's checker (the oracle). Returns whether the job has the key
+    /// `STUCK_JOB_KEY`.
     fn report_queue_delivery(&self, group: &str, job: &RecordDetails) -> bool {
         let (offset, delivery) = (job.offset, job.delivery.unwrap_or(0));
         say!(
@@ -339,8 +340,8 @@ impl Program {
     async fn declare(&self, topic: &str) {
         let mut changes = QueueChanges::default();
         (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
-        // With priorities, `DECLARED_QUEUE` never has order by key. For the other queue, order by key is turned on and
-        // off at random.
+        // If the simulation uses priorities, `DECLARED_QUEUE` is never ordered by key, and the other queue switches
+        // ordering on and off at random.
         let is_unordered = if topic == DECLARED_QUEUE {
             self.world().settings().has_priorities
         } else {
@@ -428,9 +429,10 @@ impl Program {
         self.tolerate_queue_error(group.lanes(None, 9).await);
     }
 
-    /// Resumes all paused lanes. In log format 5 or later, keeps the lanes and limits, because they must not prevent
-    /// any job from ending. In older formats, removes the lanes and `max_running`, because a job that ran at a lost
-    /// node can count towards that limit for ever.
+    /// Resumes all paused lanes, so that every job can end.
+    ///
+    /// Before log format 5, also removes the lanes and `max_running`, because a job that ran on a lost node can count
+    /// towards that limit for ever. From format 5 on they stay, to test that they block no job.
     async fn unpause_lanes(&self, group: &Group) {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();

@@ -103,8 +103,8 @@ impl Program {
                     SubscriptionEvent::Skipped { from: Some(from), to }
                         if (after..=after.max(skipped)).contains(&from) && to > from =>
                     {
-                        // Allow a skip up to the newest Lamport time: retention may delete more between this notice and
-                        // the new subscription with `--kept`.
+                        // Accept that the next subscription skips as far as the newest Lamport time. Retention may
+                        // delete more records between this notice and the resubscription with `--kept`.
                         skipped = skipped.max(to).max(self.oracle().newest_lamport());
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}

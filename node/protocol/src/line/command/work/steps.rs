@@ -38,8 +38,9 @@ const BAD_TIMEOUT: LineError =
 const SIGNAL_TOO_LARGE: LineError =
     LineError::Usage("a signal has at most 256 KiB: store its data elsewhere, and send the address");
 
-/// `STEP`, which a running handler sends. The step's value follows the line, like the message of a `PUBLISH`. After the
-/// value come `with` messages. The node sends one answer for the step and all its messages.
+/// The `STEP` command, which a running handler sends. The step's value follows the line, like the message of a
+/// `PUBLISH`. Messages can follow the value, and the field `with` says how many. The node sends one answer for the step
+/// and all its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepCommand {
     pub queue: String,

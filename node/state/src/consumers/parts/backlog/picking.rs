@@ -33,7 +33,7 @@ pub(crate) enum Pick {
     Due(u64, LaneId),
     /// The chosen lane had no job to start. The caller should pick again.
     Again,
-    /// The work budget `steps` has run out.
+    /// The search stopped early, because it has used up its work budget, `steps`.
     Unfinished,
     Nothing,
 }
@@ -149,9 +149,10 @@ impl Backlog {
         }
     }
 
-    /// Returns whether `lane` has too many retrying jobs to start new jobs. Two conditions must both hold: the consumer
-    /// has reached its limit of retrying jobs, and this lane has at least the average number of retrying jobs. The
-    /// average counts only lanes that have retrying jobs.
+    /// Returns whether `lane` must not start new jobs because too many of its jobs are retrying.
+    ///
+    /// This applies only once the consumer has reached its limit of retrying jobs. It then blocks each lane that has at
+    /// least the average number of them. Lanes without retrying jobs are left out of the average.
     pub(super) fn is_blocked_by_retries(&self, lane: &Lane, room: LaneCapacity) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
@@ -245,9 +246,10 @@ impl Backlog {
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
-    /// Returns the offset of the overflow lane's next job, or `None` if `id` is not the overflow lane. When the limit
-    /// of lanes is reached, sorting stops at the first job that would need a new lane. The overflow lane delivers that
-    /// job instead.
+    /// Returns the offset of the overflow lane's next job, or `None` if `id` is not the overflow lane.
+    ///
+    /// Once the number of lanes is at its limit, a job that needs a new lane cannot get one. Assigning jobs to lanes
+    /// stops at that job, and the overflow lane delivers it.
     fn next_overflow_job(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
@@ -367,8 +369,10 @@ impl Backlog {
         }
     }
 
-    /// Sorts more records into lanes after a delivery, in two cases. A consumer with a single lane refills that lane
-    /// only when it runs empty. And if sorting stopped at the limit of lanes, the delivery lets it continue.
+    /// Assigns more records to lanes after a job of lane `id` was delivered. This is needed in two cases:
+    ///
+    /// - The consumer has a single lane, which is refilled only when it runs empty.
+    /// - Assigning had stopped because the number of lanes was at its limit, and the delivery lets it continue.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort_into_lanes(steps, source);
@@ -405,9 +409,10 @@ impl Backlog {
         free.chain(backlog).chain(lane.has_rest.then_some(sorted_to))
     }
 
-    /// Predicts what [`Self::pick_next_job`] would return, without changing the state. If the prediction needs an
-    /// update of the lanes first, sets `must_apply`. The caller then commits a request, which updates the lanes, and
-    /// plans again.
+    /// Predicts what [`Self::pick_next_job`] would return, without changing the state.
+    ///
+    /// Sets `plan.must_apply` if the lanes are too out of date for a prediction. The caller must then commit a request,
+    /// which updates the lanes, and plan again.
     pub(crate) fn predict_picks(
         &self,
         plan: &mut DeliveryPlan,

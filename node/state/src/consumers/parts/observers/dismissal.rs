@@ -1,4 +1,5 @@
-//! Remembers which warnings about a consumer (*harms*) an operator has dismissed. No delivery depends on them.
+//! Remembers which warnings about a consumer an operator has dismissed. The code calls these warnings *harms*.
+//! Dismissing one has no effect on deliveries.
 
 use wiber_protocol::{
     codec::Compact,
@@ -8,8 +9,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DismissedWarnings {
     harms: Vec<Harm>,
-    /// The cluster time when the dismissed warnings reappear. This time does not apply to the warnings about lost, dead
-    /// and parked jobs. Those reappear when the number of lost or dead jobs rises.
+    /// The cluster time when the dismissed warnings reappear. The warnings about lost, dead and parked jobs are an
+    /// exception: they reappear only when the number of lost or dead jobs rises.
     until_ms: u64,
     /// The consumer's count of lost jobs at the time of the dismissal. `exhausted` is its count of dead letters at that
     /// time. When a count rises above the value stored here, its warning reappears.

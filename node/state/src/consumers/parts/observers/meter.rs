@@ -56,7 +56,7 @@ struct Readings {
     runs: VecDeque<TimedAttempt>,
 }
 
-/// The readings of one consumer. They are allocated at the first delivery.
+/// The statistics about one consumer's attempts. They are allocated at the first delivery.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Meter(Option<Box<Readings>>);
 
@@ -140,9 +140,10 @@ impl Meter {
         }
     }
 
-    /// Drops the oldest `runs` if this consumer has more than its share of `CLUSTER_RUN_BUDGET`, or more than `MOST_RUNS`. Also
-    /// stops timing jobs that are no longer pending.
-    /// `consumers` is the number of consumers in the cluster.
+    /// Drops the oldest remembered attempts, and stops timing jobs that are no longer pending.
+    ///
+    /// Each of the cluster's `consumers` keeps an equal share of `CLUSTER_RUN_BUDGET` attempts, but at most
+    /// `MOST_RUNS`.
     pub(crate) fn trim(&mut self, pending: &PagedMap<u64, PendingJob>, consumers: usize) {
         /// The number of deliveries between two checks for timed jobs that are no longer pending. The check is rare,
         /// because it costs a lookup for each timed job.
