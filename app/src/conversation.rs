@@ -289,8 +289,8 @@ fn messenger_href(context: Context) -> String {
     prefixed(&format!("/messages{}", query.unwrap_or_default()))
 }
 
-/// Renders a link to `sorted`, the topic that the two people normally share. The link replaces the message form,
-/// because sending here would split their history across two topics.
+/// Renders a link to `sorted`, the usual topic for these two people. It is shown instead of the message form when
+/// another topic is open, because sending there would split their history across two topics.
 fn shared_topic_notice(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
     let href = context.seat.map_or_else(

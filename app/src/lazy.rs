@@ -1,7 +1,8 @@
-//! The parts of the app that the browser downloads when it first shows them. With the feature `split`, each module name
-//! below becomes a wasm file of its own (`server/page/build/wasm.rs`).
+//! The parts of the app that the browser downloads only when it first shows them. With the feature `split`, each module
+//! named below becomes a wasm file of its own (`server/page/build/wasm.rs`).
 //!
-//! This uses the splitter behind Leptos' `#[lazy_route]`, but not that macro, which panics if a download fails.
+//! Leptos' macro `#[lazy_route]` panics if a download fails. So this module uses the code splitter behind that macro
+//! directly.
 
 use std::marker::PhantomData;
 
@@ -111,7 +112,7 @@ fn with_part_marker(name: &'static str, create: fn() -> AnyView) -> AnyView {
     .into_any()
 }
 
-/// Shows the part `P` while `wanted` is true. The server renders nothing.
+/// Downloads the lazily loaded view `P`, and shows it while `wanted` is true. Renders nothing on the server.
 pub fn show_when<P: Part>(wanted: Memo<bool>) -> AnyView {
     let create = RwSignal::new(None::<fn() -> AnyView>);
     Effect::new(move |_| {

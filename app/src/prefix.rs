@@ -3,8 +3,8 @@
 
 use leptos::prelude::*;
 
-/// The Leptos context that passes the prefix from the gateway to the app. The prefix is either empty, or has a leading
-/// slash and no trailing slash.
+/// The URL path prefix under which the gateway serves the app, passed to the app as a Leptos context. It is either
+/// empty, or has a leading slash and no trailing slash.
 #[cfg(feature = "ssr")]
 #[derive(Clone)]
 pub struct Prefix(pub String);

@@ -122,7 +122,7 @@ fn all_stopped_headline(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
     Headline::new(vec![clause], explanation)
 }
 
-/// Returns the headline that states the cluster's verdict.
+/// Returns the headline that says whether the cluster can store messages, and if not, why.
 fn verdict_headline(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
     let (alarm, what, explanation) = match (summary.verdict.outlook, summary.verdict.leader.as_deref()) {
         (Outlook::Stores, Some(leader)) => return leader_headline(leader, nodes, summary, records_per_s),

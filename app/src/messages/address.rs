@@ -12,7 +12,7 @@ use crate::prefix::prefixed;
 pub(super) struct Address(pub(super) Vec<(String, String)>);
 
 impl Address {
-    /// Parses a query. If it has no `as`, the first person is the `remembered` one.
+    /// Parses a URL's query string. The parameter `as` names the first person, and defaults to `remembered`.
     pub(super) fn parse(query: &str, remembered: Option<&str>) -> Self {
         let mut address = Self(serde_urlencoded::from_str(query.trim_start_matches('?')).unwrap_or_default());
         if address.get("as").is_none() {

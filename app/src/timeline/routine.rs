@@ -1,5 +1,7 @@
-//! Finds routine events that would crowd a user's message out of the diagram. They come from a node that replays its
-//! log, and from the replication of read markers. Pure functions. All events must be ordered by time.
+//! Finds routine events that would crowd a user's message out of the diagram. There are two sources of these: a node
+//! replaying its log, and the replication of read markers.
+//!
+//! The functions are pure, and expect events ordered by time.
 
 use wiber_api::{sort::sort_by_key, words::group_digits};
 use wiber_protocol::{
@@ -18,7 +20,8 @@ pub struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Returns whether `event` is hidden because the replay's last event is drawn in its place.
+    /// Returns whether `event` is hidden as part of this replay. A replay is a run of apply events, of which only the
+    /// last is drawn.
     pub fn covers(&self, event: &TraceEvent) -> bool {
         event.kind == EventKind::Apply
             && (self.first.seq..self.last.seq).contains(&event.seq)
@@ -89,8 +92,8 @@ pub fn without_read_markers<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent
         }
         let Some(rpc) = &event.rpc else { continue };
         let is_left_out = match (event.kind, rpc.kind, rpc.leg) {
-            // Leave out an append that carries only read markers. An append without entries only announces the newest
-            // commit, so leave it out too if that commit contains only read markers.
+            // Hide an append request that carries only read markers. An empty append request merely announces the
+            // newest commit, so hide it too if only read markers were committed.
             (EventKind::Send, RpcKind::Append, Leg::Request) => {
                 is_own(event) || (event.log_index.is_none() && is_commit_own)
             }

@@ -21,7 +21,7 @@ use crate::{
 /// Maximum number of queued texts in each direction, which amounts to 8 MiB. If the outgoing queue is full, a slow node
 /// misses the oldest texts. If the incoming queue is full, further texts wait at the nodes.
 const MAX_BACKLOG_TEXTS: usize = 256;
-/// Maximum number of texts that a node has not confirmed. Further texts wait in the backlog.
+/// Maximum number of relayed texts that are sent to a node but not yet confirmed. Further texts wait in the backlog.
 const MAX_UNCONFIRMED_TEXTS: usize = 32;
 
 /// Sends texts to other clients over a connection to every node. Returned by [`Client::relay`].
@@ -40,7 +40,8 @@ pub struct Relay {
 }
 
 impl Client {
-    /// Joins the relay. Gateways use it to exchange presence and typing notifications.
+    /// Joins the relay, through which the nodes pass texts from client to client. Gateways use it to exchange presence
+    /// and typing notifications.
     #[doc(hidden)]
     pub fn relay(&self) -> Relay {
         let (arrivals, incoming) = mpsc::channel(MAX_BACKLOG_TEXTS);

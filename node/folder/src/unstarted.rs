@@ -1,9 +1,9 @@
-//! Prevents a node from starting empty while its data root holds a backup that was restored for another node.
+//! Handles a backup that was restored into this node's data root, but under another node's name.
 //!
-//! `wiber restore` cannot tell which node an empty data root belongs to, so it might write n1's folder on n2's volume.
-//! All nodes would then start without data and form an empty cluster.
+//! This happens because `wiber restore` cannot tell which node an empty data root belongs to. It might write n1's
+//! folder onto n2's volume. Unchecked, all nodes would then start without data and form an empty cluster.
 //!
-//! To prevent this, n2 answers no requests until n1 runs, so no cluster can form. If n1 then runs without data, n1 must
+//! So n2 answers no requests until n1 runs, which keeps a cluster from forming. If n1 then runs without data, it must
 //! be using another data root, and n2 adopts the backup. If n1 runs with older data, the operator must decide which
 //! data to keep.
 
@@ -104,8 +104,8 @@ pub fn resolve_unused_restore(
                     true
                 }))
             }
-            // The backup was restored for a node that has since started a new cluster from another data root. That
-            // cluster waits for this node to join, so set the unused backup aside.
+            // The node `name` has not used the backup that was restored for it, but started a new cluster from another
+            // data folder. That cluster waits for this node to join, so move the unused backup out of the way.
             Some(status) if status.awaited.contains(id) => {
                 let aside = set_aside(data_root, name, now_us).map_err(anyhow::Error::from);
                 Some(aside.map(|_| {
@@ -175,9 +175,10 @@ impl UnusedRestore {
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // Try both the folder's name and `own`. After a crash in `reassign_to_node`, the identity file already
-            // names `own`. Skip a folder whose identity is damaged, because the node that owns the folder reports the
-            // damage.
+            // The identity file normally names the node after which the folder is named. But after a crash in
+            // `reassign_to_node` it already names `own`, so try both names.
+            //
+            // Skip a folder whose identity file is damaged. The node that owns the folder reports that damage.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;
             let identity = load(&name).or_else(|| load(own))?;
             Some(Self {
@@ -222,8 +223,8 @@ impl UnusedRestore {
             &mut rand::rng(),
         )
         .store(&self.path.join(IDENTITY_FILE), &OsFiles)?;
-        // Delete the restored folder's `logs`, because a gateway may already be writing `logs` in this node's own
-        // folder.
+        // Delete the `logs` subfolder of the restored data, so that it cannot clash with the node's own `logs`, to
+        // which a gateway may already be writing.
         let output = self.path.join("logs");
         if output.exists() {
             fs::remove_dir_all(output)?;

@@ -57,7 +57,8 @@ impl QueueCounts {
 pub struct QueueRow {
     pub name: String,
     pub counts: QueueCounts,
-    /// The number of connected workers. All recent pulls together count as one worker.
+    /// The number of connected workers. Clients that have recently pulled jobs count as one more worker, however many
+    /// they are.
     pub workers: u64,
     pub paused: bool,
     /// Until when a `defer` holds back the whole queue, in milliseconds since the Unix epoch.
@@ -123,7 +124,7 @@ pub struct QueueQuery {
     pub from: u64,
 }
 
-/// Some queues, and the sums of all.
+/// A page of queues, with totals over all queues.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueList {

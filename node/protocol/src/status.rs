@@ -137,8 +137,8 @@ pub struct NodeStatus {
     /// if no majority has answered it yet.
     #[serde(default)]
     pub quorum_ack_ms: Option<u64>,
-    /// After this time without an answer, the node counts a peer as failed, in milliseconds. It depends on `network` in
-    /// `cluster.yaml`. `null` until the node has opened its log, and for nodes of older versions.
+    /// How many milliseconds a peer can go without answering before the node counts it as failed. Depends on `network`
+    /// in `cluster.yaml`. `null` until the node has opened its log, and for nodes of older versions.
     pub silence_ms: Option<u64>,
     /// Whether this leader refuses messages because its own disk is full, or because too many followers have full
     /// disks.
@@ -218,13 +218,13 @@ pub struct NodeStatus {
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
-    /// The number of ended jobs that the cluster keeps, and its limit, from log format 5 on. Unlike the limits in `limits`,
-    /// this one never causes a refusal.
+    /// How many ended jobs the cluster keeps, and the limit for that number. Reported from log format 5 on. Unlike
+    /// those in `limits`, this limit never makes the cluster refuse a request.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_jobs: Option<LimitUse>,
-    /// The settings in force, and the differences between the members' files. Absent until the node has opened its log,
-    /// and for nodes of older versions.
+    /// The settings in force, and the differences between the members' configuration files. Absent until the node has
+    /// opened its log, and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationStatus>,
@@ -317,8 +317,9 @@ pub struct PeerStatus {
     pub last_ack_ms: Option<u64>,
     /// The median round trip of recent heartbeats and votes, in milliseconds.
     pub rtt_ms: Option<f64>,
-    /// How strongly the peer is suspected to have failed (phi). The value rises while no clock probe arrives. A live
-    /// peer reaches 3 in only 1 of 1,000 pauses between probes. `null` until there were enough clock probes.
+    /// How strongly the peer is suspected to have failed (the failure detector's phi value). It rises while no clock
+    /// probe arrives from the peer. For a live peer, it reaches 3 in only 1 of 1,000 pauses between probes. `null`
+    /// until enough probes have arrived.
     pub suspicion: Option<f64>,
     /// Whether the peer refuses this node's requests because its disk hangs.
     #[serde(default)]

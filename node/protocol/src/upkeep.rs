@@ -101,8 +101,8 @@ pub enum Upkeep {
     Policy(Policy),
     /// Sets `limits.max_ended_jobs`. Needs format 5.
     MaxEndedJobs(u64),
-    /// Shortens all times to live and delays by this many milliseconds. A restore appends this entry to the restored
-    /// log. Needs format 5.
+    /// Shortens every time-to-live and every delay by this many milliseconds. A restore appends this entry to the
+    /// restored log. Needs log format 5.
     Gap(u64),
     /// Applies the cluster's retention to the topics that have no settings of their own. Deletes their records that
     /// were first written at or before `last_index`, which is the end of an index segment.
@@ -248,13 +248,13 @@ impl Upkeep {
         payload == [TAG_SEAL]
     }
 
-    /// Returns whether an encoded decision is a [`Chunk`], without decoding it.
+    /// Returns whether the payload of an upkeep entry is a [`Chunk`], without decoding it.
     pub fn is_chunk(payload: &[u8]) -> bool {
         payload.first() == Some(&TAG_CHUNK)
     }
 }
 
-/// Reads the number of a log format after 3. Fails if this program does not know the format.
+/// Reads a log format number, which must be 4 or higher. Fails if this program does not know the format.
 pub fn read_format(reader: &mut Reader) -> Result<u32, DecodeError> {
     match reader.u8("log format")?.into() {
         format @ 4..=NEWEST_LOG_FORMAT => Ok(format),
@@ -290,7 +290,7 @@ impl Chunk {
     }
 }
 
-/// A [`Copied`] whose record is not decoded.
+/// Where a copied record came from: a [`Copied`] without the decoded record.
 pub struct CopyPlace {
     pub origin: Origin,
     pub term: u64,
@@ -299,7 +299,8 @@ pub struct CopyPlace {
 }
 
 impl CopyPlace {
-    /// Splits a chunk entry into its two parts: the places of its records, and the encoded batch that follows them.
+    /// Splits a log entry that holds copied records into two parts: each record's origin, term and offset, and the
+    /// encoded records themselves.
     pub fn of_chunk(entry: &Entry) -> Result<(Vec<Self>, Bytes), DecodeError> {
         let mut reader = Reader::new(entry.payload());
         if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != TAG_CHUNK {
@@ -319,7 +320,8 @@ impl CopyPlace {
     }
 }
 
-/// Reads the places of a chunk's records. Also returns the first and the last log index of the chunk.
+/// Reads the origin, term and offset of each record copied into a chunk. Also returns the first and the last log index
+/// of the chunk.
 fn read_places(reader: &mut Reader) -> Result<(u64, u64, Vec<CopyPlace>), DecodeError> {
     let first_index = reader.varint("chunk start")?;
     let last_index = reader.varint("chunk end")?;
@@ -370,7 +372,7 @@ impl SkimmedChunk {
         Ok(Self { batch, places })
     }
 
-    /// Returns the records from `offset` on.
+    /// Returns the places of the records with this `offset` or a higher one.
     pub fn places_from(&self, offset: u64) -> &[CopyPlace] {
         &self.places[self.places.partition_point(|place| place.offset < offset)..]
     }

@@ -1,12 +1,12 @@
 //! Ensures that the commands of one connection take effect in the order that they were sent.
 //!
-//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder runs all
-//! other commands, each after the earlier commands are answered. So only a write could overtake an earlier command. To
-//! prevent that, a write waits for each earlier command whose [`PendingEffect`] must come first.
+//! Two tasks serve a connection. The *reader* parses commands and submits writes at once, so that they share commits;
+//! the log keeps their order. The *responder* runs all other commands, one after the other. So only a write could
+//! overtake an earlier command. To prevent that, a write waits for each earlier command that it could affect (see
+//! [`PendingEffect`]).
 //!
-//! A pull that is waiting for records does not block later writes. The same applies to further waiting pulls that are
-//! queued behind it. But if a write must wait for any other command that is queued behind the pull, the pull ends
-//! early.
+//! Pulls are an exception: while a pull waits for records, neither it nor the pulls queued behind it block a write. If
+//! a write has to wait for another kind of command behind that pull, the pull ends early.
 
 use std::collections::VecDeque;
 
@@ -23,8 +23,8 @@ use wiber_protocol::{
 /// ones are answered.
 const MAX_PENDING_EFFECTS: usize = 512;
 
-/// The effect of an unanswered command, which a later write could overtake. The variant decides which writes must wait
-/// for the command.
+/// Says which later writes must wait for a command that is not answered yet. Without that wait, a write could overtake
+/// the command and change its result.
 #[derive(PartialEq, Eq)]
 pub(super) enum PendingEffect {
     /// A command whose result could be changed by any write, so all writes wait for it.
@@ -42,7 +42,7 @@ pub(super) enum PendingEffect {
 impl PendingEffect {
     pub(super) fn from_job_request(request: &JobRequest) -> Option<Self> {
         match request {
-            // These requests have no pending effect, so that they do not delay the next enqueue.
+            // Later writes need not wait for these requests, so they do not delay the next enqueue.
             JobRequest::Wait { .. }
             | JobRequest::Unwait { .. }
             | JobRequest::Format
@@ -95,7 +95,8 @@ impl PendingEffect {
     }
 }
 
-/// A command that changes state. The reader submits it to the log directly, without the responder.
+/// A command that changes state. The task that reads the connection submits it straight to the log, bypassing the task
+/// that writes replies.
 struct Write<'a> {
     /// `None` for a batch, whose topics are not known yet.
     topic: Option<&'a str>,
@@ -153,17 +154,17 @@ impl<'a> Write<'a> {
     }
 }
 
-/// The progress of the responder through its replies, which are numbered from 1.
+/// How far the task that writes a connection's replies has got. Replies are numbered from 1.
 #[derive(Clone, Copy, Default)]
 struct ResponderPosition {
     answered: u64,
     /// Whether the next reply is a pull that waits for records.
     is_waiting: bool,
-    /// The number of the last reply that a write is waiting for.
+    /// A write is blocked until all replies up to this number have been answered.
     needed: u64,
 }
 
-/// The responder's progress, which the reader of the same connection watches.
+/// Lets the task that reads a connection's commands watch how far the task that writes its replies has got.
 #[derive(Default)]
 pub(super) struct Progress(watch::Sender<ResponderPosition>);
 
@@ -173,8 +174,11 @@ impl Progress {
             .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
     }
 
-    /// Marks the current reply as a pull that is waiting for records, so that it no longer blocks later writes. Returns
-    /// when a write needs a reply that is queued behind the pull. The caller must then end the pull early.
+    /// Call this while the current reply is for a pull that is waiting for records. From then on, the pull does not
+    /// block later writes.
+    ///
+    /// The call returns when a write has to wait for a reply that is queued behind the pull. The caller must then end
+    /// the pull early.
     pub(super) async fn wait_as_pull(&self) {
         self.0.send_modify(|at| at.is_waiting = true);
         self.wait_for(|at| at.needed > at.answered).await;
@@ -190,8 +194,8 @@ impl Progress {
 #[derive(Clone, Copy)]
 pub(super) struct AwaitedReplies {
     last: u64,
-    /// The number of the last awaited reply that is not a waiting pull. Once it is answered, a pull that waits for
-    /// records no longer blocks the write.
+    /// The number of the last reply that the write must wait for in any case. The awaited replies after it are pulls,
+    /// which stop blocking the write once one of them waits for records.
     needed: u64,
 }
 
@@ -201,10 +205,11 @@ impl AwaitedReplies {
     }
 }
 
-/// The reader's list of pending effects. It can still include commands that the responder has answered in the meantime.
+/// The commands of a connection that can hold up a later write. The list can still include commands that have been
+/// answered in the meantime.
 pub(super) struct PendingEffects<'a> {
     progress: &'a Progress,
-    /// Each effect with the number of its reply, the oldest first.
+    /// `(reply number, effect)` for each command that can hold up a write, oldest first.
     effects: VecDeque<(u64, PendingEffect)>,
 }
 
@@ -222,13 +227,13 @@ impl<'a> PendingEffects<'a> {
         self.effects.push_back((reply, effect));
     }
 
-    /// Returns whether all earlier commands with a pending effect are answered.
+    /// Returns whether all earlier commands that could hold up a write have been answered.
     pub(super) fn is_all_answered(&mut self) -> bool {
         self.forget_answered();
         self.effects.is_empty()
     }
 
-    /// Returns the replies that `command` must wait for before the reader may handle it.
+    /// Returns the replies to earlier commands that must be answered before `command` is handled.
     pub(super) fn replies_to_await(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
         if self.effects.is_empty() {
             return None;
@@ -250,8 +255,8 @@ impl<'a> PendingEffects<'a> {
         (!obstacle.are_answered(&at)).then_some(obstacle)
     }
 
-    /// Waits until the replies in `obstacle` no longer block a write. These replies must already be in the responder's
-    /// queue.
+    /// Waits until the replies that a write must follow (`obstacle`) no longer block it. These replies must already be
+    /// queued for the task that writes replies.
     pub(super) async fn await_replies(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.are_answered(at)).await;

@@ -61,14 +61,14 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    /// Maps register numbers to registers. The key is a number rather than the queue's name, because a name can be
-    /// reused while the cards of the deleted queue are still being removed.
+    /// The per-queue data (its *register*), by queue number. The queue's name would not do as the key, because a name
+    /// can be reused while the jobs of the deleted queue are still being removed.
     registers: Journaled<u64, Register>,
-    /// Maps the name of each queue to its register number. `by_dead_topic` maps the name of the queue's dead-letter
-    /// topic to the same number.
+    /// Maps each queue's name to the queue's number, which is its key in `registers`. `by_dead_topic` finds the same
+    /// number by the name of the queue's dead-letter topic.
     by_queue: BTreeMap<Arc<str>, u64>,
     by_dead_topic: BTreeMap<Arc<str>, u64>,
-    /// The numbers of the registers (one for each queue) that have cleanup work left for later log entries.
+    /// The numbers of the queues that still have cleanup work for later log entries.
     busy: BTreeSet<u64>,
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
@@ -77,35 +77,35 @@ pub struct Jobs {
     /// A time of the replicated clock. Jobs that ended before this time are removed without waiting for their retention
     /// time to pass. The time is moved forward when a disk is nearly full.
     pub(crate) hurry_ms: u64,
-    /// The offsets of the notes (stored results, errors and steps) that no card needs any more. The current entry
-    /// deletes these notes.
+    /// The offsets of stored results, errors and steps that no job needs any more. The current log entry deletes them.
     pub(crate) unused_notes: Vec<u64>,
-    /// The next page of cards to erase, while the current entry runs an erasure in several steps. See
-    /// [`crate::State::begin_entry`].
+    /// The next page of stored job state to erase. Set while the current log entry carries out an erasure in several
+    /// steps. See [`crate::State::begin_entry`].
     pub(crate) erasing: Option<PageKey>,
     pub news: JobWakeups,
 }
 
-/// Says which clients to wake after the last entry, among the clients that wait for a job.
+/// Which of the clients that wait for a job must be woken, now that a log entry has been applied.
 #[derive(Clone, Debug, Default)]
 pub struct JobWakeups {
     pub signals: Vec<WakeupHash>,
     /// Whether to wake every waiting client, so that it checks its job again. Set when jobs end without producing a
-    /// `WakeupHash`: their queue is deleted, or they have no cards.
+    /// `WakeupHash`, because their queue is deleted or they have no stored state.
     pub concerns_all: bool,
 }
 
-/// The hash of an event that a client waits for. A collision only causes a needless wake-up.
+/// A hash that identifies an event, used to wake the clients that wait for it. A hash collision only causes a needless
+/// wake-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WakeupHash(u64);
 
 impl WakeupHash {
-    /// Returns the signal for the event "a job with `id` was enqueued in `queue`".
+    /// Returns the hash for the event "a job with `id` was enqueued in `queue`".
     pub fn for_enqueue(queue: &str, id: &str) -> Self {
         Self::from_event((queue, id))
     }
 
-    /// Returns the signal for the event "the job with `serial` in `queue` has ended".
+    /// Returns the hash for the event "job number `serial` in `queue` has ended".
     pub fn for_job_end(queue: &str, serial: u64) -> Self {
         Self::from_event((queue, serial))
     }
@@ -140,7 +140,7 @@ impl Jobs {
         }
     }
 
-    /// Returns whether the topic is a queue whose jobs have cards.
+    /// Returns whether the topic is a queue for which the state of each job is stored.
     pub fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
     }
@@ -157,7 +157,8 @@ impl Jobs {
             .map_or(0, |number| self.register(number).cancelled_delayed)
     }
 
-    /// Adds the counts and durations in `event` to the statistics for the job name on `card`.
+    /// Adds the counts and durations in `event` to the statistics. They are kept per job name, and `card` supplies the
+    /// name.
     pub(crate) fn add_to_statistics(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
         let name = self.labels.texts.get(&card.name).cloned().unwrap_or_default();
         self.figures.add(number, name, event, now);
@@ -190,7 +191,7 @@ impl Jobs {
         number
     }
 
-    /// Hides the cards of a deleted queue at once. Later entries remove them.
+    /// Hides the jobs of a deleted queue at once. Later log entries remove their stored state.
     pub(crate) fn close_register(&mut self, queue: &str) {
         if let Some(number) = self.by_queue.remove(queue) {
             self.by_dead_topic.remove(&*dead_letter_topic(queue, QUEUE_GROUP));
@@ -200,7 +201,8 @@ impl Jobs {
         }
     }
 
-    /// Applies `change` to a register. Removes the register of a deleted queue once its cleanup is complete.
+    /// Applies `change` to the per-queue data (the *register*) of the queue `number`. If the queue is deleted and its
+    /// cleanup is now complete, removes that data.
     pub(crate) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Register)) {
         self.registers.edit(&number, change);
         if self.register(number).has_cleanup_left() {
@@ -218,24 +220,26 @@ impl Jobs {
         self.busy.extend(register.has_cleanup_left().then_some(number));
     }
 
-    /// Returns the cards with this id.
+    /// Returns the storage position and the stored state of each job with this `id` in the queue `number`.
     pub(crate) fn cards_with_id(&self, number: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
         self.cards
             .cards_with_id(number, self.register(number).first_offset, id)
     }
 
-    /// Returns the slot for the job with `serial`. Does not check that the slot contains a card.
+    /// Returns where the state of job number `serial` in the queue `number` is stored. Does not check that the job
+    /// exists.
     pub(crate) fn slot_of(&self, number: u64, serial: u64) -> Slot {
         self.cards
             .slot_of(number, self.register(number).first_offset, serial)
     }
 
-    /// Removes a card, and releases its notes, joins and labels.
+    /// Removes a job's stored state. Also releases its stored results, errors and steps, its waits for child jobs, and
+    /// its labels.
     pub(crate) fn discard_card(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // The card of an open job is removed only when its queue is being deleted. That job will never end by
-            // itself. If it is a child, report it as cancelled to its parent's join, so that the parent stops waiting
-            // for it.
+            // If this is an unfinished child job, report it to its parent as cancelled, so that the parent stops
+            // waiting. The job will never end by itself: an unfinished job is removed only when its queue is being
+            // deleted.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -265,14 +269,14 @@ impl Jobs {
         }
     }
 
-    /// Updates the joins after the job on `card` has ended or was reopened. If the job is a child, records its state in
-    /// its parent's join. If the job is a parent, updates its own joins.
+    /// Call this after the job on `card` has ended or was reopened. It updates the records with which parent jobs wait
+    /// for their children: the record of this job's parent, and those for this job's own children.
     pub(crate) fn update_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
             self.joins.record_child_end(link, card.state());
         }
-        // Record in the job's own joins whether the job is open or has ended. Skip this for a dead job: it can still be
-        // retried, so it must keep its children.
+        // If this job has children, record with them whether their parent has ended. Skip this for a dead job: it can
+        // still be retried, so it must keep its children.
         for id in card
             .steps
             .iter()
@@ -292,7 +296,8 @@ impl Jobs {
             .copied()
     }
 
-    /// Returns the card of a join's child. Returns `None` if the card was removed or the child's queue is deleted.
+    /// Returns the stored state of one child job of a waiting parent. Returns `None` if that state was removed or the
+    /// child's queue is deleted.
     pub(crate) fn card_of_child(&self, join: u64, (position, child): (u64, Child)) -> Option<Card> {
         let card = self.cards.get(child.number, Slot::Offset(child.offset))?;
         let link = card.parent?;
@@ -306,7 +311,7 @@ impl Jobs {
             + self.joins.encoded_bytes()
     }
 
-    /// Estimates the cost of saving the changed cards, registers, labels and joins, for
+    /// Estimates the cost of saving the changes to jobs, queues, labels and waits for child jobs. Used by
     /// [`crate::State::is_segment_full`].
     pub(crate) fn sealing_cost(&self) -> usize {
         2 * (self.cards.pages.changed_count()
@@ -342,8 +347,8 @@ impl Jobs {
         }
     }
 
-    /// Checks the indexes, and checks that the cards refer to exactly the stored notes. `notes` yields the offsets of
-    /// those notes.
+    /// Checks the indexes. Also checks that every note (a stored result, error or step) belongs to a job, and that no
+    /// job refers to a missing note. `notes` yields the offsets of the stored notes.
     pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> CheckResult {
         self.figures.check(|number| {
             self.registers

@@ -236,8 +236,8 @@ impl State {
                 mutant::panic_if_asked(batch);
             }
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
-            // From format 2 on, ignore this old kind of cut. Topics can now have settings of their own, and the cut
-            // could delete records that those settings keep.
+            // From log format 2 on, ignore this old way of deleting the start of the log. Topics can have their own
+            // retention settings in that format, and it could delete records that they must keep.
             Change::Cut(_) if self.is_format_2() => {}
             Change::Cut(cut) => {
                 self.advance_clock(cut.clock_ms);
@@ -293,9 +293,9 @@ impl State {
             self.continue_job_erasure();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // Schedule a *review* of each topic with newly deleted records; the review later updates the topic's
-            // consumers. A scheduled review is saved in checkpoints and survives a restart, whereas the list of deleted
-            // records does not.
+            // For each topic with newly deleted records, schedule a later update of its consumers (a *review*). Keeping
+            // only the list of deleted records would not do: that list is lost in a restart, whereas scheduled reviews
+            // are saved.
             for (name, offsets) in self.topics.take_losses() {
                 self.sync_cards_after_deletion(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -310,7 +310,7 @@ impl State {
         }
     }
 
-    /// Ends the current entry: seals the growing segment if it is full.
+    /// Finishes applying the current log entry. If the newest index segment is full, closes it.
     pub fn finish_entry(&mut self) {
         if let Some(last) = self.applied.filter(|_| self.is_segment_full()) {
             self.seal(last);
@@ -339,9 +339,10 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        // Check that no chunk (a copy that cleaning made) lies in the part of the log that `cut` has deleted. Skip this
-        // comparison until the entry that ordered the cut is applied. A state loaded from a snapshot already has `cut`
-        // set before that entry.
+        // Check that none of the copies made by log cleaning lies in the deleted part of the log, which ends at `cut`.
+        //
+        // Skip this until the entry that ordered the deletion is applied. A state loaded from a snapshot has `cut` set
+        // even before that entry.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())

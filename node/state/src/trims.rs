@@ -3,13 +3,13 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-/// Maximum number of remembered trims. At the limit, the oldest trim is forgotten. A reader that needs a forgotten trim
-/// visits all matching topics instead.
+/// How many trims (deletions of a topic's oldest records) are remembered. Beyond this, the oldest is forgotten. A
+/// reader that needs a forgotten trim must check all the topics that it follows instead.
 const MAX_TRIMS: usize = 1_024;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentTrims {
-    /// `(log index, topic)` for each entry that moved a topic's start.
+    /// `(log index, topic)` for each log entry that deleted a topic's oldest records.
     trims: VecDeque<(u64, Arc<str>)>,
     /// The list is complete for the entries from `first_index` to just before `next_index`.
     first_index: u64,
@@ -36,8 +36,8 @@ impl RecentTrims {
             .push_back((self.next_index.saturating_sub(1), topic.clone()));
     }
 
-    /// Returns the topics that were trimmed by the entries from `from` to the log's `end`. Returns `None` if the list does
-    /// not cover all of these entries.
+    /// Returns the topics whose oldest records were deleted by the log entries from index `from` up to `end`, the end
+    /// of the log. Returns `None` if the remembered list does not cover all of these entries.
     pub(crate) fn trimmed_since(&self, from: u64, end: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         let newest = self
             .trims

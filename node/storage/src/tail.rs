@@ -62,7 +62,8 @@ pub(crate) struct LogEnd {
 }
 
 impl LogEnd {
-    /// Returns the end of an empty log that begins at `start`. The chain of hashes starts anew at that index.
+    /// Returns the end position of an empty log that begins at `start`. The running hash over the entries restarts
+    /// there.
     pub(crate) fn of_emptied_log(start: Start) -> Self {
         Self {
             index: start.first_index,
@@ -156,9 +157,8 @@ impl Tail {
     /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If possible, also reserves
     /// `slack_bytes`, so that the next calls have nothing to do.
     ///
-    /// If the disk has too little free space, reserves as much as possible and returns `false`. This matters after a
-    /// restart on a full disk. The file still owns the space that the previous process reserved, and reserving as much
-    /// as possible is how the log finds that space again.
+    /// If the disk has too little free space, reserves as much as possible and returns `false`. After a restart on a
+    /// full disk, this is how the log rediscovers the space that the previous process had reserved for the file.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
             || (slack_bytes > 0 && self.reserve_if_space(ahead_bytes + slack_bytes)?)

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 #[derive(Clone, Default)]
 pub(crate) struct TermRuns {
-    /// `(first index, term)` of each run. A run ends where the next one begins.
+    /// `(first index, term)` for each run of consecutive entries with the same term. A run ends where the next one
+    /// begins.
     runs: VecDeque<(u64, u64)>,
 }
 

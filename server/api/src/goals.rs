@@ -69,7 +69,7 @@ pub struct SceneRun {
     pub steps: Vec<SceneStep>,
     /// `null` while the scene plays, and if it has failed.
     pub findings: Option<SceneFindings>,
-    /// A sentence for the scene's failure, and for each change that could not be undone.
+    /// One sentence if the demonstration failed, and one for each of its changes that could not be undone.
     pub problems: Vec<String>,
     pub is_over: bool,
 }
@@ -80,7 +80,8 @@ pub struct SceneStep {
     /// The time from the start of the run to the end of the step.
     pub at_ms: f64,
     pub text: String,
-    /// The step's commands of the line protocol after `> `, and the last line of each answer after `< `.
+    /// The step's exchange in the line protocol. Each command is prefixed with `> `. The last line of each answer is
+    /// prefixed with `< `.
     pub lines: Vec<String>,
 }
 

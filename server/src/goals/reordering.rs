@@ -130,8 +130,8 @@ async fn receive(mut line: LineConnection, began: Instant) -> anyhow::Result<Vec
             .strip_prefix("RECORD ")
             .with_context(|| format!("a subscription ended with `{text}`"))?;
         let record: Record = serde_json::from_str(json)?;
-        // Keep only the scene's own messages. The role `look` can see the run, and must not see what somebody else has
-        // published.
+        // Keep only the messages that this demonstration sent. Users with the role `look` can view its results, but are
+        // not allowed to see other people's messages.
         if ids.contains(&record.id.as_str()) {
             received.push((seen_message(&record.id, began, record.late), record.corrected_ts));
         }

@@ -13,7 +13,8 @@ use crate::{
 
 #[derive(JsonSchema)]
 pub(super) struct ChangeQuery {
-    /// A repeat with the same id within ten minutes changes nothing and gets the first answer.
+    /// Makes the request safe to repeat. Another request with the same id within ten minutes changes nothing, and gets
+    /// the same answer as the first.
     #[schemars(with = "Option<MessageId>")]
     pub(super) id: Option<String>,
 }
@@ -26,7 +27,8 @@ from_params!(ChangeQuery {
 pub(super) struct CreateQuery {
     #[schemars(flatten, with = "ChangeQuery")]
     pub(super) id: Option<String>,
-    /// Starts at offset 1, even if a topic of this name was deleted within the last week.
+    /// Starts the topic at offset 1. Otherwise, if a topic of this name was deleted within the last week, the offsets
+    /// continue where that topic ended.
     pub(super) from_one: bool,
 }
 
@@ -35,7 +37,7 @@ from_params!(CreateQuery {
     from_one: flag(),
 });
 
-/// The settings that a request names. `null` stands for the default.
+/// The settings given in the request. A value of `null` selects the setting's default.
 #[derive(JsonSchema)]
 pub(super) struct Settings {
     #[schemars(flatten, schema_with = "settings_schema")]

@@ -19,9 +19,9 @@ const HOST_CHECK_PAUSE_RANGE: [Duration; 2] = [Duration::from_millis(500), Durat
 pub(crate) type NodesStarted = Result<Vec<NodeSpec>, StartError>;
 
 impl Supervisor {
-    /// Periodically checks whether the host of a remote node has become this machine. A machine can get its name or its
-    /// address after the gateway has started. The gateway then controls that node, and starts it if `starts_nodes` is
-    /// true.
+    /// Periodically checks whether a node that seemed remote actually belongs on this machine. That can happen because
+    /// a machine can get its name or address after the gateway has started. The gateway then controls that node, and
+    /// starts it if `starts_nodes` is true.
     pub(crate) fn watch_hosts(&self, starts_nodes: bool) {
         for (index, slot) in self.slots() {
             if slot.is_configured && !slot.is_local() {

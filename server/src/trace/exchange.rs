@@ -83,8 +83,8 @@ pub(super) struct TimeCorrections<'a>(pub(super) BTreeMap<&'a str, i64>);
 impl<'a> TimeCorrections<'a> {
     /// Computes time corrections relative to the node `reference`, for every node that has exchanged messages with it.
     pub(super) fn relative_to(reference: &str, exchanges: &[RpcExchange<'a>]) -> Self {
-        // For each node, the shortest apparent time of a hop: `[from the reference to the node, from the node to the
-        // reference]`.
+        // For each node, the shortest travel time of a message, as measured by the two nodes' clocks: `[from the
+        // reference to the node, from the node to the reference]`.
         let mut shortest: BTreeMap<&str, [Option<i64>; 2]> = BTreeMap::new();
         let hops = exchanges
             .iter()

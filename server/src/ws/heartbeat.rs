@@ -14,7 +14,8 @@ use crate::{
 /// This extractor removes its parameter from the query. It must come before the route's [`QueryOf`].
 #[derive(Clone, Copy, JsonSchema)]
 pub(super) struct Heartbeat {
-    /// Whether the gateway sends the event `heartbeat` every 15 s. Connect again after 40 s without any event.
+    /// Whether the gateway sends the event `heartbeat` every 15 s. With heartbeats on, a client should reconnect after
+    /// 40 s without any event.
     pub heartbeat: bool,
 }
 

@@ -17,14 +17,15 @@ use wiber_protocol::{
 use super::Broker;
 use crate::{cluster::peer::server::serve_connection, platform::transport::Connection, timings::Timings};
 
-/// The start of a side connection's first frame. No frame of the Raft protocol begins like this.
+/// The first bytes of a side connection: a connection between nodes that is not used for Raft. No Raft frame begins
+/// like this.
 const MAGIC: &[u8] = b"NATS";
 
 /// The result of serving another node's connection.
 pub enum PeerOutcome {
     /// The connection has ended. The string is the reason.
     Ended(String),
-    /// The member with this id has opened a side connection.
+    /// The member with this id has opened a side connection, which carries NATS traffic instead of Raft messages.
     Side(RaftId, Connection),
 }
 

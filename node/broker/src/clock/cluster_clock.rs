@@ -129,7 +129,8 @@ impl ClusterClock {
         Moment {
             ts_us: wall_ns.div_euclid(US),
             corrected_us: stamp.cluster_ns.max(latest_ns).div_euclid(US),
-            // Add 2 µs to the bound, because rounding down the estimate and the bound can each lose up to 1 µs.
+            // Add 2 µs to the error bound. The estimate and the bound are both rounded down, and each can lose up to 1
+            // µs.
             error_bound_us: u64::try_from(bound_ns / US + 2).unwrap_or(u64::MAX),
             synchronised: true,
         }
@@ -148,10 +149,10 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the suspicion level (φ) that the node `peer` has failed. Returns `None` if `peer` is unknown, or if φ
-    /// cannot be computed yet.
+    /// Returns how strongly the node `peer` is suspected to have failed (the failure detector's φ). Returns `None` if
+    /// `peer` is unknown, or if φ cannot be computed yet.
     ///
-    /// `starved` is how long this process has been paused since the last message from `peer`. This time is not counted
+    /// `starved` is how long this process has been paused since the last message from `peer`. That time does not count
     /// as the peer's silence.
     pub fn suspicion(&self, peer: &str, starved: Duration) -> Option<f64> {
         let clock_sync = self.clock_sync.lock();
@@ -164,8 +165,10 @@ impl ClusterClock {
         self.false_clock.as_ref()?.injected_fault()
     }
 
-    /// Injects a fault into this node's clock. `run` must be a new random number. If the fault changes the clock's
-    /// rate, the other nodes see the new `run` and restart their measurements of this clock.
+    /// Injects a fault into this node's clock.
+    ///
+    /// `run` must be a new random number. If the fault changes the clock's rate, `run` becomes the clock's new id,
+    /// which makes the other nodes restart their measurements of this clock.
     pub fn inject(&self, fault: ClockFault, run: u64) -> Result<InjectedFault, FaultError> {
         let false_clock = self
             .false_clock
@@ -236,8 +239,8 @@ mod tests {
         let moment = clock.moment();
         assert_eq!((moment.corrected_us, moment.synchronised), (3_000_000, true));
         assert!(moment.error_bound_us <= 2);
-        // After the wall clock is set back, the node is unsynchronised until it notices the change. Cluster time
-        // continues without a jump.
+        // Setting the wall clock back makes the node unsynchronised until its next update of cluster time. Cluster time
+        // then continues without a jump.
         manual.set_wall_us(0);
         manual.advance_us(1_000);
         assert!(!clock.moment().synchronised);

@@ -62,11 +62,11 @@ for _ in range(int(sys.argv[1])):
     try:
         found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, zone)), 12))
         if any(time.hour != datetime.fromtimestamp(time.timestamp(), zone).hour for time in found):
-            # Skip this case: with `*` in the minute or the hour, cronsim can return a midnight that a daylight saving
-            # change skips.
+            # Skip this case, because cronsim returned a time that does not exist. With `*` in the minute or the hour,
+            # it can return a midnight that the switch to daylight saving time jumps over.
             continue
-        # Drop the runs up to the start: if the start is in a repeated hour, cronsim also returns times of that hour's
-        # first occurrence. Drop the runs after 2025 too, because zones may change their rules.
+        # Drop the runs that are not after the start. cronsim returns some if the start is in an hour that occurs twice
+        # because the clocks go back. Also drop the runs after 2025, because zones may change their rules.
         runs = [str(run) for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
     except CronSimError:
         runs = ["never"]

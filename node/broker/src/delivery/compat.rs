@@ -183,8 +183,8 @@ type Key = (Arc<str>, Arc<str>);
 pub(crate) struct Coordinators {
     running: Mutex<BTreeMap<Key, RunningCoordinator>>,
     idle: Mutex<IdleHistories>,
-    /// `(term, start time)` of the first coordinator that this node started in its latest term with coordinators. Used
-    /// by `time_as_leader`.
+    /// The latest term in which this node coordinated consumer groups, and when it began to do so in that term. Used by
+    /// `time_as_leader`.
     first_start: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -207,9 +207,11 @@ impl Coordinators {
             .map_or(0, |running| running.members.load(Relaxed))
     }
 
-    /// Tells a group's coordinator that this node, the leader of `term`, has queued acknowledgements of `offsets`. If
-    /// the coordinator's queue is full, the message is dropped. The coordinator then sees the acknowledgements later,
-    /// when they are committed.
+    /// Tells a group's coordinator early that acknowledgements of `offsets` are on their way into the log. This node is
+    /// the leader of `term`.
+    ///
+    /// The notice is dropped if the coordinator's queue is full. The coordinator then sees the acknowledgements when
+    /// they are committed.
     pub(crate) fn expect_acks(
         &self,
         term: u64,
@@ -227,8 +229,8 @@ impl Coordinators {
         }
     }
 
-    /// Returns the time since this node started its first coordinator in `term`. This is a lower bound for the age of
-    /// any delivery made by an earlier leader.
+    /// Returns the time since this node, as the leader of `term`, first began to coordinate a consumer group. Every
+    /// delivery by an earlier leader is at least this old.
     fn time_as_leader(&self, term: u64) -> Duration {
         let mut first_start = self.first_start.lock();
         match *first_start {

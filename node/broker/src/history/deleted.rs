@@ -18,8 +18,8 @@ use wiber_storage::{Log, Mark};
 
 use super::compare::NO_HASH;
 
-/// At the start of each term, marks are kept for this many entries. A single mark would not be enough: a term's first
-/// entries have no records, so they can be identical in two logs that diverge afterwards.
+/// How many entries at the start of each term keep their mark (a fingerprint of the entry) after deletion. One would
+/// not be enough: a term's first entries have no records, so they can be identical in two logs that diverge afterwards.
 pub(super) const MARKS_PER_TERM: u8 = 16;
 /// Maximum number of remembered marks (fingerprints of deleted log entries). The oldest ones are dropped. This is
 /// enough for 256 terms.
@@ -28,7 +28,7 @@ const MAX_MARKS: usize = 4_096;
 /// The format version of the file that stores the marks of deleted entries.
 const VERSION: u32 = 1;
 
-/// The marks of deleted entries, and the file that holds them.
+/// The marks (terms and hashes) of deleted log entries, and the file that holds them.
 pub(crate) struct DeletedEntries {
     files: Arc<dyn AtomicFiles>,
     path: PathBuf,
@@ -36,8 +36,8 @@ pub(crate) struct DeletedEntries {
 }
 
 impl DeletedEntries {
-    /// Reads the marks for `log` from the file `path`. Starts without marks if the file is damaged or outdated. It is
-    /// outdated if the log has deleted entries that the file does not cover.
+    /// Reads the marks (terms and hashes) of the deleted entries of `log` from the file `path`. Starts without marks if
+    /// the file is damaged, or if it does not cover all the deleted entries.
     pub(crate) fn open(files: Arc<dyn AtomicFiles>, path: PathBuf, log: &Log) -> io::Result<Self> {
         let saved = files.read(&path)?.map(|bytes| Marks::decode(bytes.into()));
         let saved = match saved.transpose() {
@@ -57,8 +57,8 @@ impl DeletedEntries {
         })
     }
 
-    /// Returns the mark of the deleted entry at `index`. If the entry's hash is unknown, the mark's field `from` is
-    /// [`NO_HASH`].
+    /// Returns the mark (term and hashes) of the deleted entry at `index`. If only the term is known, the mark's `from`
+    /// is [`NO_HASH`].
     pub(super) fn mark(&self, index: u64) -> Option<Mark> {
         self.marks.lock().get(index)
     }
@@ -72,8 +72,8 @@ impl DeletedEntries {
         known.take(MARKS_PER_TERM.into()).collect()
     }
 
-    /// Saves the marks of the entries up to `last`, which are about to be deleted. Blocks on disk I/O. On a full disk,
-    /// the marks are kept in memory only.
+    /// Saves the marks (terms and hashes) of the entries up to `last`, which are about to be deleted. Blocks on disk
+    /// I/O. On a full disk, the marks are kept in memory only.
     pub(super) fn save_marks(&self, log: &Log, last: u64) -> io::Result<()> {
         let mut marks = self.marks.lock().clone();
         marks.add(log, last)?;
@@ -82,8 +82,8 @@ impl DeletedEntries {
         saved.or_else(|error| if is_disk_full(&error) { Ok(()) } else { Err(error) })
     }
 
-    /// Forgets all marks. Called when a snapshot replaces the log. The marks saved in the file are ignored from then
-    /// on.
+    /// Forgets the marks (terms and hashes) of all deleted entries. Called when a snapshot replaces the log. The marks
+    /// saved in the file are ignored from then on.
     pub(crate) fn forget(&self) {
         *self.marks.lock() = Marks::default();
     }
@@ -92,7 +92,8 @@ impl DeletedEntries {
 /// The marks (term, checksum and running hash) of the deleted log entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// The marks, sorted by index. Every Raft term that begins after the first mark has a mark for its first entry.
+    /// The marks (terms and hashes of entries), sorted by index. From the first mark on, the first entry of each new
+    /// Raft term has one.
     known: Vec<Mark>,
     end_index: u64,
 }
@@ -115,7 +116,8 @@ impl Marks {
         })
     }
 
-    /// Adds the marks of the entries up to index `last`. Call it before those entries are deleted from the log.
+    /// Adds the marks (terms and hashes) of the entries up to index `last`. Call this before those entries are deleted
+    /// from the log.
     fn add(&mut self, log: &Log, last: u64) -> io::Result<()> {
         let first = first_index(log);
         if self.end_index < first {
@@ -127,8 +129,8 @@ impl Marks {
         let runs = log.terms(self.end_index, last + 1);
         let ends = runs.iter().skip(1).map(|(start, _)| *start).chain([last + 1]);
         for ((start, term), end) in runs.iter().copied().zip(ends) {
-            // Only the first `MARKS_PER_TERM` entries of a term are marked, so find the index where the term began. If
-            // the term's first entries are already deleted, use the index of its oldest saved mark.
+            // Find the index where the term began, because only its first `MARKS_PER_TERM` entries get a mark. If those
+            // entries are already deleted, the term's oldest saved mark gives that index.
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {
@@ -137,8 +139,8 @@ impl Marks {
                     mark => mark?,
                 };
                 let Some(mark) = mark else {
-                    // The mark is unreadable, because the entry is damaged or the log has changed meanwhile. Discard
-                    // all marks. The next deletion of entries starts a new list.
+                    // This entry's mark (its term and hashes) cannot be read, because the entry is damaged or the log
+                    // has changed meanwhile. Discard all marks. The next deletion of entries starts a new list.
                     *self = Self::default();
                     return Ok(());
                 };
@@ -198,7 +200,7 @@ impl Marks {
     }
 }
 
-/// Returns the index that follows the deleted start of the log, or 0 if nothing is deleted.
+/// Returns the index of the first log entry that is not deleted. Returns 0 if nothing is deleted.
 fn first_index(log: &Log) -> u64 {
     log.purged().map_or(0, |(_, purged)| purged + 1)
 }
@@ -267,8 +269,8 @@ mod tests {
         assert_eq!(deleted.mark(81), None);
         assert_eq!(deleted.newest_mark_indexes(41)[..4], [41, 40, 15, 14]);
 
-        // Simulate an older Wiber version, which deletes entries without saving their marks. Nothing is then known
-        // about the terms of those entries.
+        // Simulate an older Wiber version, which deletes entries without saving their terms and hashes. The terms of
+        // those entries are then unknown.
         run_and_wait(|done| log.purge(5, 90, done));
         log.close();
         let (log, deleted) = open(&disk);

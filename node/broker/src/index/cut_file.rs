@@ -22,8 +22,8 @@ use super::{Index, SnapshotOnDisk, invalid_data_error};
 
 /// The name of the file that holds the snapshot's spare copy.
 pub(super) const SPARE_FILE_NAME: &str = "cut.spare";
-/// A spare copy of up to this size stays in memory. A larger copy also stays in memory while the disk has no space for
-/// it.
+/// The size up to which the spare copy of the snapshot is kept in memory. A larger copy goes to a file, once the disk
+/// has space for it.
 pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
 /// The snapshot is read in parts of this size, both by the scrubber and to answer another node.
 pub(super) const PART_BYTES: usize = 1 << 20;
@@ -129,8 +129,10 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 }
 
 impl Index {
-    /// Reads the snapshot when the node starts. If no copy is intact and the log was cut, fails. If no copy is intact
-    /// but the log was never cut, deletes the damaged copies, because a complete log needs no snapshot.
+    /// Reads the snapshot when the node starts.
+    ///
+    /// If no copy of it is intact, the outcome depends on the log. A log whose start was deleted needs the snapshot, so
+    /// the call fails. A complete log needs none, so the damaged copies are just deleted.
     pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
         let (purged, spare) = (
             self.log.purged().map(|(_, index)| index),
@@ -147,9 +149,11 @@ impl Index {
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid_data_error)?, bytes.len());
         let mut known = SnapshotInfo::new(checkpoint, bytes);
-        // Decide whether to keep the spare file. If the snapshot was read from the spare file, keep it: it is the only
-        // intact copy until the scrubber repairs the main file. Otherwise keep it only if its checksum matches the
-        // snapshot's, and the snapshot is too large for a spare copy in memory.
+        // Decide whether to keep the file with the snapshot's spare copy.
+        //
+        // If the snapshot was just read from that file, keep it: it is the only intact copy until the scrubber repairs
+        // the main file. Otherwise keep it only if it matches the snapshot's checksum and is too large to hold in
+        // memory.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
                 known.spare = None;
@@ -167,7 +171,7 @@ impl Index {
         Ok(u32::from_le_bytes(bytes))
     }
 
-    /// Returns the snapshot at the cut, or `None` if the log was never cut.
+    /// Returns the snapshot that replaces the deleted start of the log, or `None` if nothing was ever deleted.
     pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let decode = |(_, bytes)| Snapshot::decode(&bytes).map_err(invalid_data_error);
         self.snapshot_file()?.map(decode).transpose()
@@ -225,8 +229,9 @@ impl Index {
         remove(&*self.disk, &self.dir.join(SPARE_FILE_NAME)).map(drop)
     }
 
-    /// Reserves disk space for the next snapshot, and then writes a large spare copy to its file. The reservation comes
-    /// first because it matters more if the disk has no space for both.
+    /// Reserves disk space for the next snapshot. Then, if the current snapshot's spare copy is too large to keep in
+    /// memory, writes it to its file. The reservation comes first because it matters more if the disk has no space for
+    /// both.
     pub(super) fn finish_cut(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)

@@ -43,9 +43,10 @@ pub(crate) fn write_founding_entry(
     append(log, recovered, LogId { term: 0, index: 0 }, founding)
 }
 
-/// Appends the founding membership of the new cluster as the entry `at`. Does nothing if the log already reaches `at`.
+/// Appends the entry that lists the first members of a new cluster, at the log position `at`. Does nothing if the log
+/// already reaches `at`.
 ///
-/// Also saves a committed vote for this node in `at.term`. To the engine, it then looks as if this node won that
+/// Also saves a committed vote for this node in `at.term`. To the Raft engine, it then looks as if this node won that
 /// election, wrote the entry and stopped.
 pub(crate) fn append_founding_entry(
     log: &Log,

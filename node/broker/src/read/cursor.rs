@@ -86,8 +86,8 @@ impl Cursor {
         }
     }
 
-    /// Turns on the check for deleted unread records (`deleted_after`). The check covers deletions by the log entry
-    /// `first_index` and all later entries. Does nothing unless the cursor follows a pattern.
+    /// Makes `deleted_after` report records that were deleted before this cursor read them. Only deletions from the log
+    /// index `first_index` on count. Does nothing unless the cursor follows a topic pattern.
     pub(crate) fn report_deletions(&mut self, first_index: u64) {
         if let CursorKind::Pattern(cursor) = &mut self.of {
             cursor.unchecked_index = Some(first_index);
@@ -121,9 +121,10 @@ impl Cursor {
         }
     }
 
-    /// Returns the next lines and moves the cursor past them. Returns `None` if there are no more records for now. If
-    /// the cursor starts with the topic's table (the newest record of each key), it also returns `None` once at the end
-    /// of the table.
+    /// Returns the next lines and moves the cursor past them. Returns `None` if there are no more records for now.
+    ///
+    /// A cursor can start by listing the newest record of each key. It then also returns `None` once, to mark the end
+    /// of that list.
     pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
             CursorKind::Topic(cursor) => cursor.page(&self.replica, renderer).await,

@@ -32,7 +32,7 @@ pub struct Membership(MembershipKind);
 
 enum MembershipKind {
     Member(delivery::Membership),
-    /// A membership that the leader's coordinator manages. Used before log format 3.
+    /// A group membership in log formats before 3, which a coordinator task on the leader manages.
     Coordinated(delivery::compat::Membership),
 }
 
@@ -69,10 +69,13 @@ impl Membership {
         matches!(&self.0, MembershipKind::Member(membership) if membership.record_taken())
     }
 
-    /// Stops further deliveries to the member. The records that were delivered after the receipt `after` go back to the
-    /// group, or all of the member's records if `after` is `None`. Their deliveries do not count as attempts.
+    /// Stops further deliveries to the member, and returns records to the group without counting their deliveries as
+    /// attempts.
     ///
-    /// Returns `false` if the log format is too old, or if the receipt belongs to another group.
+    /// `after` is the receipt of a delivery: only the records delivered after it are returned. With `None`, all of the
+    /// member's records are returned.
+    ///
+    /// The result is `false` if the log format is too old, or if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
             MembershipKind::Member(membership) => membership.stop(after),
@@ -199,9 +202,10 @@ impl Session {
         Ok(known.map_or(LastAnswer::Unknown, |(group, receipt)| group.last_answer(receipt)))
     }
 
-    /// Waits until the queued nacks, drains and leaves of this node's group members are committed. The session's next
-    /// request is then ordered after those changes. Stops waiting after the read index timeout, for example if there is
-    /// no leader.
+    /// Waits until the changes that this node's group members have queued are committed: nacks, drains and departures.
+    /// The session's next request then takes effect after them.
+    ///
+    /// Gives up after the `read_index` timeout, for example if there is no leader.
     pub async fn await_member_changes(&self) {
         if let Some(replica) = self.broker.replica() {
             let committed = timeout(replica.timings.read_index, replica.local_members.await_posted());

@@ -1,13 +1,12 @@
-//! Lets a job end even if a full disk has no space for the job's result.
+//! Lets a job end even if a full disk has no space for the job's result, which can be larger than the job.
 //!
-//! A result can be larger than its job. A worker sends the result with the acknowledgement, either as a note (a record
-//! of a hidden topic) or as a message to `results.<queue>`. If the result does not fit, the leader stores a tombstone
-//! instead, with the cause in a header. The leader does not store an empty value, because older clients would mistake
-//! that for the result.
+//! A worker sends the result with its acknowledgement, either as a record of a hidden topic (a *note*) or as a message
+//! to `results.<queue>`. If the result does not fit, the leader stores a tombstone instead, with the cause in a header.
+//! An empty value would not do, because older clients would mistake it for the result.
 //!
-//! A result is *awaited* if a parent job needs it. The leader drops an awaited result only as a last resort. An awaited
-//! result is allowed to stay in the reserve, and other results are dropped first. If it still does not fit, the leader
-//! refuses it until the ended jobs have been removed, and the worker must retry.
+//! A result that a parent job needs is *awaited*, and is dropped only as a last resort. It may keep occupying the
+//! disk's reserve space, and other results are dropped first. If it still does not fit, the leader refuses it until the
+//! ended jobs have been removed, and the worker must retry.
 
 use std::time::Duration;
 
@@ -32,11 +31,11 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results while it waits for cleaning to free space. After this time, the
 /// node stores a tombstone in place of each result.
 const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
-/// Like `MAX_WAIT_FOR_SPACE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
-/// seconds on a full disk, and only then can cleaning free their space.
+/// Like `MAX_WAIT_FOR_SPACE`, but for a result that a parent job waits for. It is longer because, even on a full disk,
+/// ended jobs are kept for ten seconds before log cleaning can free their space.
 const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
-/// A shortage of disk space ends after this long without an awaited result that did not fit. A result is awaited if a
-/// parent job needs it.
+/// A shortage of disk space begins when a result that a parent job waits for does not fit. It is over once that has not
+/// happened for this long.
 const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the next large result restarts the `MAX_WAIT_FOR_SPACE` timer.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -44,14 +43,14 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 const DISK_FULL_CAUSE: &str = "the disk was full";
 
-/// Returns whether `first` is the acknowledgement that begins a finish (an acknowledgement and further messages in one
-/// commit).
+/// Returns whether `first` starts a request to finish a job. Such a request is an acknowledgement, followed by messages
+/// to store in the same commit.
 pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::classify(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
 
-/// Returns whether `message`, which is part of a finish, is the job's result. A result has a key, and its topic is
-/// `results.<queue>`.
+/// Returns whether `message`, one of those that a worker sends to finish a job, is the job's result. A result has a
+/// key, and its topic is `results.<queue>`.
 pub(super) fn is_result(queue: &str, message: &Record) -> bool {
     message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue) && message.extras().key.is_some()
 }
@@ -76,7 +75,8 @@ fn replace_by_tombstone(result: &mut Record) {
     extras.ends_key = extras.key.is_some();
 }
 
-/// Truncates the error text in `note`. A long text could make a node with a full disk refuse the worker's answer.
+/// Shortens the error text in the record `note`, which a worker sends when its job fails. With a long text, a node with
+/// a full disk could refuse that report.
 fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
     let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
@@ -108,18 +108,20 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 /// The leader's timers for large results on a full disk. They decide when to drop a result and when to log a warning.
 #[derive(Default)]
 pub(super) struct LargeResultTimers {
-    /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
+    /// When a job result `(first, last)` failed to fit into the disk's reserve space. `None` while results fit.
     waiting: Option<(Instant, Instant)>,
-    /// Like `waiting`, but for the results that parent jobs await. These times are not reset when a single result fits.
-    /// Otherwise each bit of space that cleaning frees would restart the wait, and stall the queue again.
+    /// Like `waiting`, but for the results that parent jobs wait for. Unlike `waiting`, it is not reset when one result
+    /// fits. Otherwise every bit of space that log cleaning frees would restart the wait, and stall the queue again.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
 
 impl LargeResultTimers {
     /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` is the disk
-    /// space that the earlier records of the same batch need. Returns false if a result that a parent job awaits does
-    /// not fit and `AWAITED_RESULT_MAX_WAIT` has not passed yet. The caller must then refuse `records`.
+    /// space that the earlier records of the same batch need.
+    ///
+    /// A result that a parent job waits for is not replaced until `AWAITED_RESULT_MAX_WAIT` has passed. Before that,
+    /// the call returns false if such a result does not fit, and the caller must refuse `records`.
     pub(super) fn drop_results_without_space(
         &mut self,
         state: &State,
@@ -164,8 +166,9 @@ impl LargeResultTimers {
                         space.budget(WritePurpose::LargeResult),
                     );
                     let is_dropped = if is_awaited {
-                        // If this result would keep the disk full even after cleaning (`stays`), store it only if extra
-                        // space remains. The parent jobs need that space for their steps and dead letters.
+                        // `stays` means that this result would keep the disk full even after log cleaning. Store such a
+                        // result only if it leaves some spare room, which parent jobs need for their steps and dead
+                        // letters.
                         let lacks_room = budget
                             < needed_bytes + bytes + u64::from(stays) * space.min_cleaning_step_bytes();
                         if lacks_room && self.note_shortage() < AWAITED_RESULT_MAX_WAIT {
@@ -188,7 +191,8 @@ impl LargeResultTimers {
         true
     }
 
-    /// Records that an awaited result lacks room. Returns how long that shortage has lasted.
+    /// Notes that the disk has no room for a result that a parent job waits for. Returns how long this shortage has
+    /// lasted.
     fn note_shortage(&mut self) -> Duration {
         let now = Instant::now();
         let since = self.shortage.map_or(now, |(since, _)| since);
@@ -196,8 +200,8 @@ impl LargeResultTimers {
         now - since
     }
 
-    /// Records whether the current result `fits` into the reserve. Returns true once results have failed to fit for at
-    /// least `MAX_WAIT_FOR_SPACE`.
+    /// Notes whether the disk has room for the current result (`fits`). Returns true once results have failed to fit
+    /// for at least `MAX_WAIT_FOR_SPACE`.
     fn has_wait_expired(&mut self, fits: bool) -> bool {
         let now = Instant::now();
         let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);

@@ -21,10 +21,10 @@ pub(super) struct Gap {
     pub last: Option<LogId>,
     pub format: u32,
     clock_ms: u64,
-    /// The wall time minus the replicated clock.
+    /// How far the wall time is ahead of the replicated clock.
     lead_ms: Option<i64>,
-    /// The last term that has a timestamp from a node with a synchronised clock. Within that term, timestamps from
-    /// unsynchronised nodes are ignored.
+    /// The latest term in which a node with a synchronised clock wrote a timestamp. Within that term, timestamps from
+    /// unsynchronised clocks are ignored.
     sure_term: Option<u64>,
 }
 
@@ -61,8 +61,8 @@ impl Gap {
             }
         } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
             self.format = self.format.max(Upkeep::log_format(&payload));
-            // A `Gap` entry was written by an earlier restore, which has already accounted for these `ms`. Add them to
-            // `lead_ms`, so that this restore does not count them again.
+            // An earlier restore wrote this `Gap` entry, and has already accounted for its `ms`. Add them to `lead_ms`,
+            // so that this restore does not count them again.
             if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
                 self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
             }
@@ -81,8 +81,8 @@ impl Gap {
         })
     }
 
-    /// Returns the log entry that records the gap. Returns `None` if the log's format is older than `RESTORE_FORMAT`,
-    /// which introduced that entry.
+    /// Returns the log entry that tells the restored cluster how much time has passed since the backup's clock stopped.
+    /// Returns `None` if the log's format is older than `RESTORE_FORMAT`, which introduced that entry.
     pub(super) fn entry(&self) -> Option<Entry> {
         let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;
         let (log_id, payload) = (

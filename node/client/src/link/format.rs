@@ -12,8 +12,8 @@ use wiber_protocol::{job::JOBS_FORMAT, line::JobReply};
 /// The refusal of a request that needs log format 5.
 pub(crate) const OLDER_FORMAT: &str = "ERR needs_upgrade this request needs log format 5; upgrade all nodes, and then run `wiber switch-format`";
 
-/// How long the client caches the answer that the log format is below 5. Only requests that have a fallback use the
-/// cached answer.
+/// How long the client remembers that the cluster's log format is too old for jobs (below 5). Only requests that can
+/// fall back to older commands rely on this cache.
 const OLDER_FORMAT_CACHE_TIME: Duration = Duration::from_secs(2);
 
 /// How a request depends on log format 5.

@@ -85,8 +85,8 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            // With format 2, do not start an ordered subscriber for `>`. Some topics then have gaps in their offsets,
-            // and the check for `--order` does not allow gaps.
+            // If the run uses log format 2, start no ordered subscriber for the pattern `>`. In that format some topics
+            // have gaps in their offsets, which the check for `--order` would reject.
             if format_2_after.is_none() || pattern != ">" {
                 tokio::spawn(clients.ordered_subscriber(number, pattern).run());
             }
@@ -147,8 +147,8 @@ impl Clients {
         self.cluster.run_oracle_checks();
         let most = behind();
         self.cluster.world.count(Count::Lag);
-        // Compare with `most` only if the node's process has run ever since the client connected. If the process has
-        // ended, the oracle might have missed its last records, which makes `most` too low.
+        // Use `most` as an upper bound only if the node has not stopped or restarted since the client connected.
+        // Otherwise the oracle might have missed the node's last records, and `most` would be too low.
         let lives = match (&wire.process, self.cluster.hosts[wire.host].process()) {
             (Some(then), Some(now)) => Arc::ptr_eq(then, &now),
             _ => false,

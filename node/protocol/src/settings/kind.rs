@@ -31,21 +31,21 @@ pub enum Unit {
 pub enum Kind {
     /// `u64`; a varint.
     Number(Unit, RangeInclusive<u64>),
-    /// `Option<u64>`, at least 1; a flag, followed by a varint if the value is `Some`.
+    /// An `Option<u64>` of at least 1. Encoded as a flag, followed by a varint if the value is `Some`.
     Limit(Unit),
-    /// `Vec<u64>` of milliseconds; a count and varints.
+    /// A `Vec<u64>` of milliseconds. Encoded as a count, followed by one varint for each delay.
     Delays,
     /// `bool`; a flag.
     Flag,
-    /// An enum whose JSON values are these words; the word's index as a byte. Append new words at the end, so that
-    /// stored indexes stay valid.
+    /// An enum whose JSON values are these words. Encoded as the word's index, in one byte. Append new words at the
+    /// end, so that stored indexes stay valid.
     Choice(&'static [&'static str]),
-    /// `String` whose maximum length in bytes is this value; a length and the bytes.
+    /// A `String` of at most this many bytes. Encoded as its length, followed by the bytes.
     Text(usize),
     /// `Option<String>`, a pattern of keys; encoded like a text. In a change, the value `None` is written as
     /// [`ALL_KEYS`].
     Keys,
-    /// [`Share`]; its thousandths as a varint.
+    /// A [`Share`]. Encoded as a varint, in thousandths.
     Share,
     /// `Option<Rate>`; a flag, followed by two varints if the value is `Some`. Its text form is `count/time`.
     Rate,
@@ -128,7 +128,7 @@ impl Kind {
         }
     }
 
-    /// Writes a value that has the type of this kind.
+    /// Encodes a setting's `value` into `out`. The value must have the type that `self` describes.
     pub(super) fn put(&self, value: &Value, out: &mut BytesMut) {
         match (self, value) {
             (Self::Limit(_), _) => put_option(out, value.as_u64()),
@@ -169,7 +169,8 @@ impl Kind {
         })
     }
 
-    /// Converts a stored value to its form in a change. Only `Keys` differs: null becomes `ALL_KEYS`.
+    /// Converts a setting's stored value to the form that a request to change the setting uses. The two differ only for
+    /// `Keys`, where null becomes `ALL_KEYS`.
     pub(super) fn to_change_form(&self, value: Value) -> Value {
         if *self == Self::Keys && value.is_null() {
             ALL_KEYS.into()

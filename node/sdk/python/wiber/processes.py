@@ -76,7 +76,7 @@ class _Child:
         self._dumps, their_dumps = socket.socketpair()
         self.dump_descriptor = their_dumps.fileno()
         with theirs, their_dumps:
-            # The flags of this interpreter, as `multiprocessing` passes them on.
+            # Pass this interpreter's command-line flags on to the child, as `multiprocessing` does.
             flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
             command = [sys.executable, *flags, "-c", _BOOT, str(theirs.fileno()), *map(str, sys.path)]
             # Start the child in its own session, so that it gets no Ctrl-C and can be killed together with the
@@ -94,8 +94,10 @@ class _Child:
             self.writer.write(frame(message))
 
     async def answer(self) -> Any:
-        """Serves the child's step requests and stores any stack that it reports. Returns the first other message,
-        which reports the end of the attempt, or `None` if the child has closed its socket.
+        """Waits for the child's message that the attempt has ended, and returns it. Returns `None` if the child
+        closes its socket first.
+
+        Meanwhile, serves the child's step requests and stores any stack trace that it reports.
         """
         while (message := await receive(self.reader)) and message[0] in ("step", "stack"):
             if message[0] == "step":
@@ -220,7 +222,7 @@ class Pool:
                 await asyncio.sleep(_POLL_SECONDS)
 
     async def _live(self, child: _Child) -> str | None:
-        """Supervises a child until it ends. Returns the cause if the child never became ready."""
+        """Supervises a child process until it ends. If the child ended before it became ready, returns why."""
         is_ready = False
 
         async def serve() -> None:

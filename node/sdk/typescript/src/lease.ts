@@ -65,16 +65,19 @@ export interface Shift {
   maxMessageBytes: number;
   places: Places;
   /**
-   * Frees the slot of a handler that cannot be stopped, so that the next job can run. Calls `giveUp` when the
-   * worker ends.
+   * Stops counting a handler that cannot be stopped as running, so that the next job can start. Calls `giveUp` when
+   * the worker ends.
    */
   replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
-  /** Set when the grace time is over, and the handlers have had a short time to stop. */
+  /**
+   * Set during a shutdown, when the worker stops waiting for its handlers. By then the grace time is over, and the
+   * handlers have had a short extra time to stop.
+   */
   abandoning: Latch;
   /**
-   * Set after `abandoning`, when the time for sending the last answers has also run out. From then on, failed
-   * answers are not retried.
+   * The shutdown stage after `abandoning`: the time for reporting the last job outcomes has run out too. From then
+   * on, a report that fails is not retried.
    */
   givingUp: Latch;
 }
@@ -84,17 +87,18 @@ type Ended = { value: unknown } | Failure;
 
 export class Lease implements Run {
   /**
-   * Whether a redelivery of the job renews this lease instead of starting a new run. Set to false before the worker
-   * sends any answer other than a finish, such as a failure. The cluster can then redeliver the job at once, and
-   * that delivery must start a new run.
+   * Whether a redelivery of the job renews this lease instead of starting a new run.
+   *
+   * Becomes false just before the worker reports a failure or anything else that does not finish the job. The
+   * cluster can then redeliver the job at once, and that delivery must start a new run.
    */
   takesReceipts = true;
   readonly ended = new Latch();
   readonly #taken = moment();
   #isWatched = false;
   /**
-   * Whether the handler has kept running past `maxRunMs`. A stuck handler keeps its job, but no longer occupies a
-   * slot.
+   * Whether the handler has kept running past `maxRunMs`. A stuck handler keeps its job, but no longer counts
+   * towards the worker's concurrency.
    */
   #isStuck = false;
   /** Set only while the handler runs. */
@@ -104,12 +108,12 @@ export class Lease implements Run {
   #stop: AbortController | undefined;
   stopReason: Error | undefined;
   readonly #route: Route;
-  /** The messages to commit with the job's finish. Created lazily, like `#steps`. */
+  /** The messages to store in the same commit that finishes the job. Created lazily, like `#steps`. */
   #batch: Batch | undefined;
   #steps: Steps<Stepping> | undefined;
   readonly #job: Job;
 
-  /** `delivery` and `via` are replaced when the job is delivered again. */
+  /** When the job is delivered again, `delivery` and its connection `via` are replaced. */
   constructor(
     private readonly shift: Shift,
     public delivery: Fields,
@@ -174,9 +178,10 @@ export class Lease implements Run {
   }
 
   /**
-   * Called when a wait or a join has ended the current run. If the handler is still running after `STOP_MS`, the
-   * worker abandons it and frees its slot. A handler that is only cleaning up before a postponed sleep is left
-   * running.
+   * Called when the run has ended because the job must wait, for example for its child jobs. If the handler is
+   * still running after `STOP_MS`, the worker abandons it to make room for another job.
+   *
+   * Exception: a handler is left running if it is only cleaning up before a postponed sleep.
    */
   leave(reason: Error): void {
     this.takesReceipts = false;
@@ -205,8 +210,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Starts the handler. If the job has been in transit or waiting for a slot for a long time, the cluster could
-   * have reassigned it. In that case, first extends the job to confirm that it still belongs to this worker.
+   * Starts the handler. If the job took long to arrive or to get its turn, the cluster could have given it to
+   * another worker. In that case, first extends the job's deadline, to confirm that this worker still has it.
    */
   async #begin(known: Moment): Promise<void> {
     let [confirmed, patienceMs] = [known, STALL_MS];
@@ -214,8 +219,8 @@ export class Lease implements Run {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
-        // The process could freeze again before it reads this answer, so the loop rechecks the age. Double the allowed
-        // age each time, so that a slow cluster cannot delay the start forever.
+        // This confirmation can itself be outdated if the process froze before reading it, so the loop checks its age
+        // too. Double the allowed age each time, so that a slow cluster cannot delay the start forever.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
@@ -243,8 +248,8 @@ export class Lease implements Run {
       store?.reporter.ended.set();
       if (store?.postponed) {
         this.takesReceipts = false;
-        // Put the job to sleep. If its wait or join has completed in the meantime, return the job to the queue instead,
-        // so that it runs again.
+        // Put the job to sleep. If the signal has arrived or the child jobs have ended in the meantime, return the job
+        // to the queue instead, so that it runs again.
         if (!(await store.fallAsleep())) await this.#giveBack(new Defer(0));
       }
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
@@ -271,9 +276,10 @@ export class Lease implements Run {
   }
 
   /**
-   * Returns the error to report for an attempt that was stopped for `reason`. Of all stop reasons, only a timeout
-   * (`maxRunMs`) counts as a failure of the handler; the others defer the job. After a timeout or a shutdown, the
-   * error of a step that could not be stored takes precedence.
+   * Returns the error to report for an attempt that was stopped for `reason`.
+   *
+   * A timeout (`maxRunMs`) fails the attempt. Any other reason just returns the job to the queue. Exception: after
+   * a timeout or a shutdown, if a step could not be stored, that step's error is reported instead.
    */
   #verdictOn(reason: Error): Error {
     const [unstored] = this.#steps?.store.unstored.values() ?? [];
@@ -317,8 +323,10 @@ export class Lease implements Run {
   }
 
   /**
-   * Abandons a handler that ignores `job.signal`. If abandoning it would let another job with the same key or
-   * unique name run concurrently, keeps the job and only frees its slot.
+   * Abandons a handler that ignores `job.signal`, and normally gives up its job too.
+   *
+   * Exception: the worker keeps the job if giving it up would let another job with the same key or unique name run
+   * alongside the handler. The handler then merely stops counting towards the worker's concurrency.
    */
   async #abandon(): Promise<void> {
     const { cluster, stopping } = this.shift;
@@ -355,8 +363,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Extends the job's deadline at regular intervals. First called after `pauseMs`. Most jobs have ended by then,
-   * and are never extended.
+   * Keeps extending the job's deadline at regular intervals. It is called only once the job has lasted `pauseMs`,
+   * so most jobs end without any extension.
    */
   async #extend(pauseMs: number): Promise<void> {
     let [waitedMs, timeoutMs, expired] = [0, this.delivery.ack_timeout_ms, ""];
@@ -444,8 +452,8 @@ export class Lease implements Run {
       );
     const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
-    // Run the `onDead` hooks before answering. If the process dies in a hook, the job is still unanswered. The cluster
-    // then offers the job to another worker as crashed, and that worker runs the hooks again.
+    // Run the `onDead` hooks before reporting the failure to the cluster. If the process dies in a hook, the cluster
+    // then treats the job as crashed and gives it to another worker, which runs the hooks again.
     if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
@@ -466,7 +474,8 @@ export class Lease implements Run {
     try {
       await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
     } catch (refusal) {
-      // An older node refuses the option that names the join. In that case, send `FAIL` again without the option.
+      // An older node refuses the option `join`, which names the job's wait for its children. Send `FAIL` again without
+      // it.
       if (!(join && codeOf(refusal) === "usage")) throw refusal;
       await this.#answer(line(["FAIL", topic], options), asking);
     }

@@ -1,9 +1,9 @@
 /**
- * Stops the workers of the process on SIGTERM and SIGINT, and decides whether the library or the program ends the
- * process.
+ * On SIGTERM and SIGINT, stops the workers of this process. Also decides who then ends the process: this library or
+ * the user's program.
  *
- * The library's signal listener stays installed while jobs run. Otherwise `tsx` and exit hooks would find no other
- * listener, and would end the process.
+ * The library's signal listener stays installed while jobs run, because `tsx` and exit hooks end the process if
+ * theirs is the only listener.
  */
 
 import { performance } from "./builtins.js";
@@ -43,12 +43,11 @@ let shutdown: Shutdown | undefined;
 const takers = () => [...running].filter((worker) => worker.takesSignals);
 
 /**
- * Returns whether `listener` is an exit hook such as `signal-exit`. It inspects the listener's source code, because
+ * Returns whether `listener` is an exit hook such as `signal-exit`. Inspects the listener's source code, because
  * exit hooks have nothing else in common.
  *
- * An exit hook ends the process, by raising the signal again, only if it is the signal's only listener. So it waits
- * for this library to end the process. If the library mistook the hook for the program's own listener, the library
- * would wait for the hook, and the process would never end.
+ * The library must not mistake a hook for the program's own listener, or the process would never end. The library
+ * would leave ending it to the hook, but a hook ends the process only if it is the signal's sole listener.
  */
 function isExitHook(listener: object): boolean {
   return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
@@ -64,10 +63,12 @@ function onSignal(signal: NodeJS.Signals): void {
     if (takers().length === 0) giveWay(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
-    // Another signal has arrived during the shutdown, and the program has no listener of its own. Frameworks such as
-    // NestJS end the process this way: they clean up, remove their listener, and raise the signal again. So the library
-    // now becomes responsible for ending the process. If it already was, let the signal kill the process, unless it is
-    // a duplicate within `ECHO_MS`.
+    // A further signal has arrived during the shutdown, and the program has no listener of its own. So the library
+    // takes over ending the process. This happens with frameworks such as NestJS, which clean up, remove their
+    // listener, and raise the signal again.
+    //
+    // If the library had already taken over, let the signal kill the process. Exception: a signal within `ECHO_MS` of
+    // the first is ignored as a duplicate.
     if (!shutdown.exits) shutdown.exits = true;
     else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
   }

@@ -45,8 +45,8 @@ use crate::{
 };
 
 impl State {
-    /// Updates the jobs' cards (their per-job state) with the changes that the consumer groups have reported. Call it
-    /// before any decision that reads a card.
+    /// Brings the jobs' stored state up to date with the changes that the consumer groups have reported. Call this
+    /// before any decision that depends on that state.
     pub(crate) fn sync_job_cards(&mut self) {
         // Loop, because processing a report can withdraw a delivery, which causes further reports.
         while !self.consumers.reports.is_empty() {
@@ -74,8 +74,8 @@ impl State {
         self.jobs.add_register(Register {
             dead_topic: Key::queue(queue.clone()).dead_topic().into(),
             first_offset,
-            // Start the serials of delayed jobs at `first_offset` plus the log index. Then a queue that is deleted and
-            // created again does not reuse those serials.
+            // Number the delayed jobs starting at `first_offset` plus the log index. That way, a queue that is deleted
+            // and created again does not reuse the old queue's numbers.
             next_delayed: first_offset.saturating_add(self.next_index()),
             start: self.topics.log_start_offset(&queue),
             adopts_after: (self.delayed.count_in(&queue) > 0).then(|| "".into()),
@@ -163,8 +163,8 @@ impl State {
         }
     }
 
-    /// Applies `change` to a card, and returns the changed card. A job that is older than its queue's register may have
-    /// no card yet, so a missing card is created first.
+    /// Applies `change` to a job's stored state, and returns the new state. Creates the state if it is missing, which
+    /// can happen for a job enqueued before its queue began to keep such state.
     fn edit_card(&mut self, number: u64, slot: Slot, mut change: impl FnMut(&mut Card)) -> Card {
         self.jobs
             .cards
@@ -181,9 +181,8 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_attempt(AttemptOutcome::WorkerLost, date_ms);
-            // Trim the earlier attempts to `MAX_KEPT_ATTEMPTS` before adding the new attempt, so the card can hold one
-            // extra. If the job is never sent, the new attempt is withdrawn, and the card must still have
-            // `MAX_KEPT_ATTEMPTS` attempts left.
+            // Trim the history to `MAX_KEPT_ATTEMPTS` first and add the new attempt afterwards, so it can hold one too
+            // many. The new attempt is withdrawn if the job is never sent, and a full history must then remain.
             oldest = (card.runs.len() > Card::MAX_KEPT_ATTEMPTS).then(|| card.runs.remove(1));
             card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),
@@ -200,10 +199,12 @@ impl State {
         card
     }
 
-    /// Withdraws a new delivery in two cases: the job is about to be cancelled with its parent, or the job has steps
-    /// and its worker does not support steps. The group cannot check either case, because parents and steps are stored
-    /// only on the card. The worker never sees the withdrawn delivery, because nodes send jobs only after the entry is
-    /// fully applied.
+    /// Takes back a new delivery if the job must not run on that worker. The worker never sees the delivery, because
+    /// nodes send jobs only after the log entry is fully applied.
+    ///
+    /// There are two cases: the job is about to be cancelled with its parent, or it has steps and the worker does not
+    /// support steps. The consumer group cannot check these itself, because parents and steps are known only to the
+    /// job's stored state (`card`).
     fn withdraw_invalid_delivery(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
             self.consumers.withdraw_and_cancel(
@@ -275,8 +276,8 @@ impl State {
         }
     }
 
-    /// Records the end of a job on its card. Every way in which a job can end goes through this function. `change`
-    /// makes the edits that are specific to the caller's case.
+    /// Marks a job as ended in its stored state. Every way of ending a job goes through this function. `change` lets
+    /// the caller make further edits to that state.
     fn record_job_end(
         &mut self,
         number: u64,
@@ -322,8 +323,8 @@ impl State {
         if let Some(link) = card.parent.filter(|link| link.is_kept) {
             self.record_child_end_time(link.join);
         }
-        // The card of an ended child is kept for its parent, but the parent needs only the result. So once half of
-        // `MAX_OPEN_STEPS` is in use, drop the child's steps to leave capacity for the steps of open jobs.
+        // An ended child job stays stored for its parent, which needs only the result. So once half of `MAX_OPEN_STEPS`
+        // is in use, drop the child's steps to make room for those of unfinished jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);

@@ -16,12 +16,13 @@ use crate::{
     topic::{Keys, Purge, WorkBudget},
 };
 
-/// The delay before a sweep updates a topic's consumers, if too many records were deleted to update them at once.
+/// If too many records were deleted to update the topic's consumers at once, they are updated in the background after
+/// this delay.
 const CONSUMER_UPDATE_DELAY_MS: u64 = 1_000;
 
 impl State {
-    /// Reports on the deletion in `topic` that the log entry `log_index` requested. Returns `None` while its sweeps are
-    /// still running. Afterwards, returns how many more records the sweeps deleted than the request's outcome reported.
+    /// Returns `None` while the deletion in `topic` that the log entry `log_index` requested is still running. Once it
+    /// is complete, returns how many records it deleted beyond the number already reported to the requester.
     pub fn finished_sweep_count(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted_deletions(topic, log_index)
@@ -61,8 +62,8 @@ impl State {
         }
     }
 
-    /// Runs `task` within the current entry's budget, and queues the rest for later entries. `topic` must be present in
-    /// the state.
+    /// Starts the deletion `task`. Does as much as the current log entry's work budget allows, and queues the rest for
+    /// later entries. `topic` must exist.
     fn begin_sweep(&mut self, topic: &Arc<str>, mut task: SweepTask, log_index: u64) -> RemainingDeletions {
         if let SweepTask::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));
@@ -83,7 +84,8 @@ impl State {
         Some(promised.unwrap_or(0))
     }
 
-    /// Continues the queued sweeps, within one entry's budget.
+    /// Continues the large deletions that earlier log entries left unfinished, as far as one entry's work budget
+    /// allows.
     pub(super) fn continue_sweeps(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let mut work = work_per_entry();
         while work.try_spend(WorkBudget::REMOVAL_COST)
@@ -198,7 +200,7 @@ impl State {
         }
     }
 
-    /// Deletes the records that `purge` selects. From log format 3 on, the deletion is a sweep that can span several
+    /// Deletes the records that `purge` selects. From log format 3 on, a large deletion is spread over several log
     /// entries. Older formats delete all records at once.
     pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> RemainingDeletions {
         self.start_task(name, SweepTask::Records(purge, has_consumers))
@@ -221,7 +223,8 @@ impl State {
         }
     }
 
-    /// Updates the cards, the NATS schedules and the consumers for the records that the current entry has deleted.
+    /// Removes what still refers to the records that the current log entry has deleted. Updates the jobs' stored state,
+    /// the NATS schedules and the consumers.
     pub(super) fn sync_after_deletions(&mut self) {
         let (mut work, review_ms) = (work_per_entry(), self.clock_ms + CONSUMER_UPDATE_DELAY_MS);
         for (name, offsets) in self.topics.take_losses() {

@@ -7,8 +7,8 @@ use wiber_protocol::line::Keys;
 
 use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::StoredRange};
 
-/// Returns the maximum number of rows or spans (`topic.rs`) that one selection visits. At this limit the selection ends
-/// early, so that it holds the lock only briefly.
+/// Returns how many index items (the rows or spans of `topic.rs`) one search for records may visit. The search ends
+/// early at this limit, so that it holds the lock only briefly.
 pub fn max_selection_steps() -> u64 {
     if crate::mutant::has_tiny_steps() {
         8
@@ -132,9 +132,9 @@ impl Selection {
         needed.extend(positions.next());
         while let Some(position) = positions.next() {
             let first = position.base_offset;
-            // An entry's records end where the records of the next position begin. The last position has no successor,
-            // so assume that its entry has one record. If this guess drops a needed entry, nothing is lost: the next
-            // lookup starts at that entry.
+            // Each position stands for one log entry, whose records end where those of the next position begin. For the
+            // last position the end is unknown, so assume one record. If that guess drops a needed entry, nothing is
+            // lost: the next lookup starts at that entry.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
             if self
@@ -148,7 +148,8 @@ impl Selection {
         needed
     }
 
-    /// Selects up to `limit` records below `self.end`. Each candidate is `(records, is_wanted)`.
+    /// Selects up to `limit` records below the offset `self.end`. Each candidate is a range of records, with a flag
+    /// that says whether the query wants them.
     fn select_candidates(&mut self, candidates: impl Iterator<Item = (StoredRange, bool)>, mut limit: u64) {
         for (step, (mut stored, is_wanted)) in (0..).zip(candidates) {
             let Range { start, end } = stored.offsets;

@@ -10,10 +10,11 @@ use crate::Topics;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCopy {
-    /// The last offset that the import has written. The stream's own last offset can be higher, because leader tasks
-    /// also append messages.
+    /// The last offset that the import has written. The stream's own last offset can be higher, because the leader's
+    /// background work also appends messages.
     pub last: u64,
-    /// Whether a pass of the import is in progress. The stream's leader tasks wait until the pass ends.
+    /// Whether an import is copying into the stream right now. Meanwhile, the leader's background work on the stream
+    /// waits.
     pub is_open: bool,
 }
 

@@ -55,7 +55,7 @@ fn repair_closed(files: &Files) {
     panic!("the repairs do not end");
 }
 
-/// Scrubs the whole log and fills its gaps. Returns the number of patches.
+/// Checks the whole log for damage, and patches each damaged range. Returns the number of patches.
 fn repair_open(driven: &mut DrivenLog) -> usize {
     let (mut next, mut patches) = (Some(0), 0);
     while let Some(from) = next {

@@ -170,8 +170,8 @@ impl Recorder {
         trace.len() < count
     }
 
-    /// Removes a node's log tail from `change` if the view already has the same tail. Returns the names of the nodes
-    /// whose tails were removed.
+    /// Removes each node's list of last log entries from `change` if the view already has the same list. Returns the
+    /// names of those nodes.
     fn drop_same_tails(&self, change: &mut Change) -> Vec<String> {
         let drop_same = |node: &mut NodeView| {
             let (old, new) = (self.view.node(&node.id)?.status.as_ref()?, node.status.as_mut()?);

@@ -29,7 +29,8 @@ pub(super) struct Runs {
     /// The key of each run: any text of 1 to 256 bytes.
     key: Option<String>,
     headers: Option<BTreeMap<String, String>>,
-    /// `skip` leaves a run out while the job of the previous run has not ended. The default is `allow`.
+    /// Whether runs can overlap. With `skip`, a run is left out while the previous run's job has not ended. The default
+    /// is `allow`.
     overlap: Option<Overlap>,
 }
 

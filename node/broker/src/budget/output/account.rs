@@ -1,5 +1,5 @@
-//! One connection's share of the node's memory budget for output. It applies to output that is read from the log,
-//! because that reading can wait until the budget has room.
+//! One connection's share of the node's memory budget for output. The budget throttles output that is read from the
+//! log, because such a read can be put off until there is room.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -129,8 +129,10 @@ impl Account {
         .await
     }
 
-    /// Waits until the budget has room for reading one page of an answer, plus `kept_bytes`. Does not wait for the
-    /// connection's other output to drain, because that output is written only after the answer.
+    /// Reserves memory for reading one page of an answer, plus `kept_bytes`, and waits if the budget has no room.
+    ///
+    /// Does not wait for the connection's other output to be sent. That output is written only after this answer, so
+    /// the wait would never end.
     pub async fn reserve_answer_page(self: &Arc<Self>, kept_bytes: usize) -> PageReservation {
         let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;

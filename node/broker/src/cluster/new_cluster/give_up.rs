@@ -49,8 +49,10 @@ pub(super) fn truncate_damaged_log(
     Ok(true)
 }
 
-/// Truncates an intact log at the entry `from`, and first logs what the deleted entries contain. Does not apply any
-/// entry. Fails if the state before `from` cannot be built. `last` is the log's last entry.
+/// Deletes the entries from index `from` on in an undamaged log, after printing what they contain. `last` is the log's
+/// last entry.
+///
+/// Applies no entry. Fails if the state before `from` cannot be built.
 pub(super) fn truncate_intact_log(
     folder: &DataDir,
     options: &LogOptions,
@@ -71,9 +73,9 @@ pub(super) fn truncate_intact_log(
     let (log, _) = Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver))?;
     let limits = StateLimits::default();
     let state = index::open(folder.index_dir(), disk.clone(), options.stamp, limits, &log)?.state;
-    // Refuse to delete any entry up to `needed`, for two reasons. The log before `cut` is already deleted, and the node
-    // keeps no state from before that point. And the entries up to `cut_entry` contain the only copies of the records
-    // that log cleaning has moved.
+    // The entries up to `needed` must stay, for two reasons. The node cannot go back before `cut`, because it keeps
+    // neither the log nor a state from before that point. And the entries up to `cut_entry` hold the only copies of the
+    // records that log cleaning has moved.
     let cut = state.upkeep.cut.map(|cut| cut.index);
     let needed = state.upkeep.cut_entry.max(cut).unwrap_or(0);
     if from <= needed {

@@ -1,8 +1,10 @@
 //! Checks whether this node keeps up with the leader, and sends its NATS clients to other nodes if it does not.
 //!
-//! A NATS client stays with a node as long as its connection lasts, and treats a heartbeat as proof that it has missed
-//! no message. So while clients are connected, the node regularly asks the leader for a read index and waits until it
-//! has applied that entry. If no leader answers, the clients stay, because no other node is known to be better.
+//! A NATS client would not notice that its node is behind: it stays as long as its connection lasts, and treats a
+//! heartbeat as proof that it has missed no message. So while clients are connected, the node regularly asks the leader
+//! for its commit index (a read index), and waits until it has applied that entry.
+//!
+//! If no leader answers, the clients stay, because no other node is known to be better.
 
 use parking_lot::Mutex;
 use tokio::{
@@ -52,8 +54,10 @@ impl NodeFreshness {
         *self.refusal.borrow()
     }
 
-    /// Waits until this node must disconnect its NATS clients. The regular read-index checks run only while a caller
-    /// waits here, or while this node is behind.
+    /// Waits until this node must disconnect its NATS clients.
+    ///
+    /// Waiting here also turns on the periodic check that this node is up to date. Without a waiting caller, that check
+    /// runs only while the node is behind.
     pub async fn await_refusal(&self) {
         let mut refusal = self.refusal.subscribe();
         self.has_client.notify_one();

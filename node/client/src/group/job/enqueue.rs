@@ -34,8 +34,10 @@ impl Client {
         }
     }
 
-    /// Adds a job to a queue, with the retries and errors of [`Self::send`]. If the queue does not exist, declares it
-    /// with the default settings. To choose the settings, use [`QueueHandle::add`].
+    /// Adds a job to a queue. Retries and fails in the same way as [`Self::send`].
+    ///
+    /// If the queue does not exist, declares it with the default settings. To choose the settings, use
+    /// [`QueueHandle::add`].
     pub async fn enqueue(&self, queue: &str, job: NewJob) -> Result<JobHandle, PublishError> {
         Ok(self.job_of(queue, &self.send(&job.to(queue)).await?))
     }

@@ -117,8 +117,10 @@ impl Client {
         }
     }
 
-    /// Sends a request that changes jobs. If the answer is lost, the request is resent only if it cancels or kills a
-    /// single job. If the resent request then finds the job cancelled, the job counts as cancelled by this call.
+    /// Sends a request that changes jobs.
+    ///
+    /// If the answer is lost, most requests are not resent. Only one that cancels or kills a single job is. If the job
+    /// then turns out to be cancelled already, this call counts it as its own doing.
     pub(super) async fn change_jobs(
         &self,
         queue: &str,
@@ -157,8 +159,8 @@ impl Client {
     }
 }
 
-/// Adds the advice to switch to log format 5 to `error`. Omits the advice if the request needs more than format 5: a
-/// kill, or a filter by `unique`, `lane` or `kind`.
+/// Extends `error` with the advice to switch to log format 5. Gives no advice if that format would not be enough, as
+/// for a kill, or a filter by `unique`, `lane` or `kind`.
 fn add_upgrade_advice(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,

@@ -67,7 +67,8 @@ pub struct NewsPosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPage {
     pub news: Vec<News>,
-    /// Whether the reader has missed conversation changes before this page. User removals are never missed.
+    /// Whether some conversation changes before this page were lost, so that the reader never got them. Removals of
+    /// users are never lost.
     pub lost: bool,
     pub removals: Vec<Removal>,
     pub next: NewsPosition,
@@ -76,8 +77,8 @@ pub struct NewsPage {
 /// A command about the users of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleCommand {
-    /// Asks for the news after a position, and waits briefly if there is none yet. Without a position, asks only for
-    /// the current position.
+    /// Asks for the changes to conversations and the removals of users after a position. Waits briefly if there are
+    /// none yet. Without a position, asks only for the current position.
     News(Option<NewsPosition>),
     Remove(String),
     /// Asks when these users were last removed.

@@ -12,7 +12,8 @@ use crate::{
 
 const USAGE: LineError = LineError::Usage("RECEIPT <topic> <group> --receipt <receipt>");
 
-/// Asks for the [`crate::work::LastAnswer`] of a receipt.
+/// Asks whether a worker's answer to one delivery, identified by its receipt, has taken effect. See
+/// [`crate::work::LastAnswer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiptCommand<'a> {
     pub topic: &'a str,

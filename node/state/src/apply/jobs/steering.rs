@@ -1,8 +1,8 @@
-//! Retries and cancels jobs by their serials.
+//! Retries and cancels jobs, which are identified by their job numbers (*serials*).
 //!
-//! The action depends on the job's state. For example, a retry redrives a dead job, but only makes a delayed job due
-//! now. The job's state can change while the request is being committed. So the action is chosen here, when the entry
-//! is applied, and not by the node that received the request.
+//! What to do depends on the job's state. For example, a retry revives a dead job, but only makes a delayed job due
+//! now. That state can change while the request is being committed. So the action is chosen here, when the log entry is
+//! applied, and not by the node that received the request.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -87,8 +87,8 @@ impl State {
         })
     }
 
-    /// Sets a flag on each cancelled job among `serials` that tells its worker to kill the job. Jobs that an earlier
-    /// request cancelled are flagged too.
+    /// Marks the cancelled jobs among the job numbers `serials`, so that their workers kill them. This includes jobs
+    /// that an earlier request cancelled.
     fn request_kills(&mut self, number: u64, serials: &[u64]) {
         for serial in serials {
             let slot = self.jobs.slot_of(number, *serial);
@@ -126,9 +126,10 @@ impl State {
         }
     }
 
-    /// Redrives or drops the dead job at `offset`. `letter` is the offset of the job's dead letter as stored on its
-    /// card. If `letter` is `None`, the dead letter is looked up in the group, which remembers only its newest dead
-    /// jobs.
+    /// Retries or drops the dead job at `offset`.
+    ///
+    /// `letter` is the offset of the job's dead letter, taken from the job's stored state. If it is `None`, the offset
+    /// is looked up in the group, which remembers only its newest dead jobs.
     pub(super) fn redrive_or_drop_job(
         &mut self,
         origin: Origin,
@@ -214,8 +215,8 @@ impl State {
         self.delayed.remove(&(topic.clone(), id.into()))
     }
 
-    /// Returns a copy of the redrive `action` without the jobs whose unique names are now held by other jobs. Returns
-    /// `None` unless `action` redrives jobs of a queue.
+    /// For an `action` that retries dead jobs of a queue, returns a copy that omits each job whose unique name another
+    /// job now holds. Returns `None` for other kinds of action.
     pub(in crate::apply) fn without_taken_names(&self, key: &Key, action: &WorkAction) -> Option<WorkAction> {
         let WorkAction::Settle {
             redrives: true,

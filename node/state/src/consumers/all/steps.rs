@@ -27,8 +27,8 @@ impl Consumers {
     ) {
         let (offset, consumers) = (receipt.offset, self.len());
         self.edit_and_dispatch(key, env, |group, context| {
-            // A worker that stores a step evidently supports steps, so set that flag on its member. The flag is missing
-            // if the member joined before log format 5.
+            // This worker has stored a step, so mark it as supporting steps. It lacks that mark if it joined the group
+            // before log format 5.
             if let Some(holder) = group
                 .holder_of(offset)
                 .filter(|holder| has_steps && !holder.supports_steps())
@@ -87,10 +87,10 @@ impl Consumers {
         self.edit_and_dispatch(key, env, |group, context| group.wake(offset, context));
     }
 
-    /// Sets the group's flag that the job at `offset` has stored steps. This is needed after a redrive or a seek, which
-    /// clear the flag.
+    /// Marks the job at `offset` as having stored steps. A redrive or a seek of the group clears that mark, so it must
+    /// be set again.
     ///
-    /// If the current entry has just delivered the job to a worker that does not support steps, also withdraws that
+    /// If the current log entry has just delivered the job to a worker that does not support steps, also withdraws that
     /// delivery.
     pub(crate) fn restore_steps_flag(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         if self.get(key).is_some_and(|group| !group.has_steps(offset)) {

@@ -12,13 +12,15 @@ use wiber_state::Consumer;
 
 use super::{DeliveryDriver, DeliveryRound, NatsConsumer, ROUND_MESSAGES};
 
-/// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
+/// A consumer asks the leader for messages in advance only for this long after its last delivery. So an idle consumer
+/// never asks in advance.
 const ACTIVE_WINDOW_US: i64 = 1_500_000;
-/// An advance request serves one pull. It is withdrawn this long before that pull expires.
+/// A request that asks the leader for messages in advance serves one pull. It is withdrawn this long before that pull
+/// expires.
 const WITHDRAWAL_MARGIN: Duration = Duration::from_millis(20);
 
-/// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at
-/// `until`.
+/// A request that this node has sent to the leader before any messages are available. It serves the pull numbered
+/// `serial`, holds only for this `revision` of the consumer, and expires at `until`.
 pub(super) struct OpenAdvanceRequest<'a> {
     served: &'a NatsConsumer,
     serial: u64,
@@ -33,10 +35,10 @@ impl Drop for OpenAdvanceRequest<'_> {
 }
 
 impl NatsConsumer {
-    /// Returns whether this node is allowed to make an advance request for `consumer`.
+    /// Returns whether this node is allowed to ask the leader for messages of `consumer` before they arrive.
     ///
-    /// It is not allowed if the request could use up a message's last delivery attempt. A grant counts as an attempt,
-    /// so if the node crashed before sending, the message would have no attempt left.
+    /// It is not allowed if that could use up a message's last delivery attempt. The attempt counts as soon as the
+    /// leader assigns the message to this node, even if the node then crashes before sending it.
     pub(super) fn may_request_in_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
@@ -53,7 +55,8 @@ impl NatsConsumer {
 }
 
 impl DeliveryDriver<'_> {
-    /// Returns how long the advance request remains valid, or `Duration::MAX` if there is no such request.
+    /// Returns the time left on the request that this node has sent to the leader in advance. Returns `Duration::MAX`
+    /// if it has sent none.
     pub(super) fn advance_time_left(&self, round: &DeliveryRound) -> Duration {
         let Some(advance) = &self.advance else {
             return Duration::MAX;
@@ -67,7 +70,7 @@ impl DeliveryDriver<'_> {
         }
     }
 
-    /// Makes an advance request if that is worthwhile. Returns whether it has asked the leader.
+    /// Asks the leader for messages before they arrive, if that is worthwhile. Returns whether it has asked.
     pub(super) async fn ask_in_advance(&mut self, round: &DeliveryRound) -> bool {
         let (served, now) = (self.served, Instant::now());
         if !round.may_advance || self.advance.is_some() || self.refused_until > now || served.port.is_behind()
@@ -89,8 +92,8 @@ impl DeliveryDriver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // Request 0 messages, only to add this node to the rotation of nodes that receive messages. Outside the
-            // rotation, this node would get nothing, because another node's advance requests would take every message.
+            // Request 0 messages, just to join the nodes that take turns at receiving messages. Otherwise this node
+            // would get nothing, because another node that asks in advance would take every message.
             (0, latest)
         } else {
             return false;

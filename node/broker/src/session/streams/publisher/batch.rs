@@ -16,7 +16,8 @@ use crate::{
 
 /// The answer to a message or an acknowledgement.
 pub enum Answer<'a> {
-    /// The acknowledgement has taken effect, or the message is buffered until its atomic batch is committed.
+    /// Means one of two things: an acknowledgement has taken effect, or a message is buffered until its atomic batch is
+    /// committed.
     Accepted,
     /// `(stream name as a JSON string, result)`. The result is `(sequence, is duplicate)`, or the reason why the
     /// message was not stored.
@@ -36,8 +37,8 @@ pub enum Answer<'a> {
 /// The client request that produced a record.
 pub(super) enum Request {
     Store(Arc<StreamTarget>),
-    /// Store the message of a finish, which also acknowledges a job in the same commit. The acknowledgement is the
-    /// preceding record of the batch.
+    /// Store a message, and acknowledge a job in the same commit. The acknowledgement is the preceding record of the
+    /// batch.
     Finish(Arc<StreamTarget>),
     /// Commit an atomic batch, which ends with this record. The fields are `(stream, batch id, number of messages)`.
     Commit(Arc<StreamTarget>, Box<str>, usize),
@@ -177,8 +178,8 @@ fn store_result(
     }
 }
 
-/// Returns the sequence of a finish's message. A finish stores a message and an acknowledgement in one commit. If the
-/// client repeats the finish, returns the sequence from the first attempt.
+/// Returns the sequence number of a message that was stored in one commit with an acknowledgement. If the client has
+/// repeated that request, returns the sequence number from the first attempt.
 fn finish_result(
     session: &Session,
     target: &StreamTarget,

@@ -1,5 +1,5 @@
-//! Detects that a job will never get a result. Nothing is published to the results topic in that case, so the wait
-//! polls the job's state in its group.
+//! Detects that a job will never get a result. No message in the results topic announces that, so a client that waits
+//! for a result also polls the job's state.
 
 use std::time::Duration;
 
@@ -13,14 +13,15 @@ use crate::{Consistency, Read, ReadError, ReadFrom, ResultError, WorkError};
 /// pause is never polled.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// All waits of a client take turns to poll, with this pause between two polls. This keeps thousands of waits from
-/// delaying the client's other reads.
+/// The pause between two polls of one client. All its waits for results take turns to poll, so that thousands of waits
+/// do not delay the client's other reads.
 const PAUSE_BETWEEN_POLLS: Duration = Duration::from_millis(5);
 const DELAYED_PAGE_SIZE: u64 = 128;
 
 impl AwaitedResult {
-    /// Polls until the job has ended, and returns the error that the caller reports if no result is stored. Never
-    /// returns if the job has no known offset and is not delayed.
+    /// Polls until the job has ended. Returns the error for the caller to report if the job has left no result.
+    ///
+    /// A job that has no known offset and is not delayed cannot be polled, so the call then never returns.
     pub(super) async fn await_end(&self) -> ResultError {
         let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
         let mut delayed_at = None;
@@ -72,8 +73,10 @@ impl AwaitedResult {
         }
     }
 
-    /// Polls a delayed job. While the job is delayed, stores the topic's last offset in `delayed_at`. Once the job is
-    /// no longer delayed, searches for it after that offset, and stores its position in `offset`.
+    /// Polls a delayed job, to learn the offset that it gets once it is due.
+    ///
+    /// While the job is delayed, saves the topic's last offset in `delayed_at`. Afterwards, searches the records after
+    /// `delayed_at` for the job, and saves its position in `offset`.
     async fn follow_delayed(
         &self,
         delayed_at: &mut Option<u64>,

@@ -1,8 +1,10 @@
-//! Finds the next jobs of a consumer without lanes. The oldest records of newly unlocked keys go first. Further jobs
-//! come from the consumer's cursor in the topic (the *search*), which skips (*passes*) the records of locked keys.
+//! Plans which jobs a consumer without lanes delivers next.
 //!
-//! Planning does not change the state. So a node can also plan ahead, to check whether a request would have any effect
-//! before it spends a commit on it.
+//! First come the oldest records of keys that were just unlocked. Then a *search* reads on from the consumer's cursor
+//! in the topic. The search skips the records of locked keys, which the code calls *passing* them.
+//!
+//! Planning does not change the state. So a node can also use it to check whether a request would have any effect,
+//! before spending a commit on the request.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -20,8 +22,8 @@ use crate::{
 pub struct DeliveryPlan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
-    /// The offsets of the pending jobs to end. A job is listed if its record was deleted, or if it has no attempt left
-    /// and no dead letter will be written for it.
+    /// The offsets of the pending jobs to give up on, for one of two reasons. Either the job's record was deleted, or
+    /// the job has used all its attempts and gets no dead letter.
     pub abandoned: Vec<u64>,
     /// This search found no new record for the consumer below this offset, so a later search can start here.
     pub skip_to: u64,
@@ -30,13 +32,15 @@ pub struct DeliveryPlan {
     pub is_unfinished: bool,
     /// Whether the search reached the end of the topic.
     pub is_at_end: bool,
-    /// Whether this plan must be applied before the search can continue. Set when the search meets a cancelled job or a
-    /// locked key, because [`Self::skip_to`] must not move past either. A skipped record with a locked key would be
-    /// missed if the key were unlocked before the next plan.
+    /// Whether this plan must be applied before the search can continue.
+    ///
+    /// Set when the search meets a cancelled job or a locked key, because [`Self::skip_to`] must not move past either.
+    /// If it moved past a record with a locked key, and the key were unlocked before the next plan, that record would
+    /// never be found.
     pub(crate) must_apply: bool,
     /// The unlocked keys that have nothing left to deliver, because their waiting records were deleted.
     emptied: Vec<Arc<str>>,
-    /// Maps each locked key whose records the search has skipped to the offset of the first skipped record.
+    /// The keys whose records the search skipped because the key was locked, each with its first skipped offset.
     passed: BTreeMap<Arc<str>, u64>,
     pub(crate) bytes: u64,
     /// The number of jobs that the search has reached, whether it delivers or skips them.
@@ -58,8 +62,8 @@ impl DeliveryPlan {
 }
 
 impl Backlog {
-    /// Creates a plan without jobs. `skip_to` lets the search start further ahead: the caller has found no new record
-    /// for the consumer below that offset.
+    /// Creates a plan without jobs. Its search may skip ahead to the offset `skip_to`, because the caller has already
+    /// found that the consumer has no new record below it.
     pub(crate) fn empty_plan(&self, skip_to: u64, source: RecordSource<'_>) -> DeliveryPlan {
         let next = self.position(source).max(self.max_skip_offset(skip_to));
         DeliveryPlan {
@@ -147,8 +151,8 @@ impl Backlog {
         }
     }
 
-    /// Advances the cursor to `plan.next`, and records the locked keys whose records the plan has skipped. The backlog
-    /// must not have changed since `plan` was made.
+    /// Moves the cursor to `plan.next`, and remembers each key whose records the plan skipped because the key was
+    /// locked. The backlog must not have changed since `plan` was made.
     pub(crate) fn apply_plan_search(&mut self, plan: &DeliveryPlan, source: RecordSource<'_>) {
         self.next = plan.next;
         self.found += plan.selected.cast_signed();

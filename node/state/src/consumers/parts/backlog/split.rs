@@ -20,21 +20,23 @@ pub(super) struct LaneSorting {
     pub is_behind: bool,
     /// Whether jobs are held back until the backlog is sorted into lanes.
     pub holds_jobs: bool,
-    /// Set when the filter changes, and cleared when a worker asks for a job. While it is set, sorting does not move
-    /// past records that the new filter excludes. So a user can still correct a mistyped filter without missing jobs.
+    /// Whether the filter has changed and no worker has asked for a job since. Until one does, sorting records into
+    /// lanes stops at the first record that the new filter excludes. So a user can still correct a mistyped filter
+    /// without missing jobs.
     pub awaits_worker: bool,
     /// The topic's lane index covers the records below this offset.
     pub indexed_to: u64,
-    /// After the lanes have changed, pending jobs must move to their new lanes. `pending_from` is the offset of the
-    /// next pending job to move. The next job of each unlocked key must move too, and `keys_from` is the offset of the
-    /// next such job to move.
+    /// How far the move of jobs into their new lanes has got, after the lanes have changed.
+    ///
+    /// Two kinds of job must move: the pending jobs, and the first waiting job of each unlocked key. `pending_from` and
+    /// `keys_from` hold the offset of the next job to move, one for each kind.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
     /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
     /// jobs are left to sort.
     pub again_from: Option<u64>,
     pub unsorted: i64,
-    /// Whether `unsorted` was counted with an earlier filter.
+    /// Whether the filter has changed since `unsorted` was counted.
     pub has_new_filter: bool,
     /// The offsets that the lanes had reached under earlier values of the setting `lanes`. There is at most one element
     /// for each value.
@@ -53,7 +55,7 @@ pub(super) struct OffsetsBeforeSplit {
     /// priority. The name itself is not stored, because it is part of a record's key, and an erasure must be able to
     /// remove every copy of a key.
     pub from: BTreeMap<(u64, u64), u64>,
-    /// The offset reached by every lane that has no entry in `from`.
+    /// The default for `from`: the offset reached by each lane (a group of the queue's jobs) that is not listed there.
     pub end: u64,
 }
 

@@ -1,4 +1,6 @@
-//! Works out the answer that each step, wait, piece of a join and signal must get, and compares the reference's outcome with it.
+//! Checks the outcomes of a job's step requests: storing a value, waiting for a signal, starting child jobs, and
+//! sending a signal. Works out the answer that each request must get, and compares it with the outcome in the reference
+//! state.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, Stepped},
@@ -32,8 +34,8 @@ fn start_of(piece: Piece) -> usize {
 }
 
 impl Job {
-    /// Converts the outcome of a step request to an `Answer`. If a value was stored, adds its offset to `notes`.
-    /// Returns `None` if the request was refused because of its receipt or its messages.
+    /// Converts the outcome of a step request to an `Answer`. If the step stored a value, adds the value's offset to
+    /// `notes`. Returns `None` if the request was refused for a bad receipt or for one of the messages that it carried.
     fn take_answer(&mut self, outcome: PublishOutcome) -> Option<Answer> {
         match outcome {
             PublishOutcome::Published { offset, .. } => {
@@ -92,7 +94,8 @@ impl StepOracle {
             "a stale worker has written a step",
             job,
         )?;
-        // `expected` is the right answer. `first` is the position of the request's first message that must be stored.
+        // `expected` is the answer that the node should give. The request's messages must be stored from position
+        // `first` on.
         let (expected, first) = match op.action {
             StepAction::Value { .. } if job.values.contains_key(&op.name) => {
                 world.count(Count::StepRepeated);
@@ -120,7 +123,8 @@ impl StepOracle {
         }
         let stays = self.check_unique_job_sleep(world, &self.jobs[at], op, answer.ok())?;
         let job = &mut self.jobs[at];
-        // Skip the messages before `first`. If they are the children of an open join, `piece` has already checked them.
+        // Skip the messages before `first`. If they are child jobs that the parent still waits for,
+        // `expected_piece_answer` has already checked them.
         let mut taken = outcomes[1..].iter().map(|outcome| is_accepted(*outcome));
         let are_right = if matches!(expected, Ok(Stepped::Stored | Stepped::Sleeping)) {
             taken.skip(first).all(|is_so| is_so)
@@ -147,8 +151,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Applies the messages sent with a step of the job `at` to the model. If the step is a join, also registers the
-    /// stored messages as the join's children.
+    /// Updates the model with the messages that the job `at` sent in a step. If the step starts child jobs, also
+    /// records each stored message as a child.
     fn add_messages(
         &mut self,
         world: &World,
@@ -174,8 +178,8 @@ impl StepOracle {
         }
     }
 
-    /// Returns the answer that a piece of a join must get, and how many of the piece's messages are already children of
-    /// the join.
+    /// A parent job lists its children in one or more requests (*pieces*). Returns the answer that this piece must get,
+    /// and how many of the children in it are already known.
     fn expected_piece_answer(
         &mut self,
         world: &World,
@@ -238,7 +242,7 @@ impl StepOracle {
             self.joins[at].ends = Some(Vec::new());
             return Ok((Ok(Stepped::Stored), first));
         }
-        // Accept that the parent goes to sleep even if it has no child to wait for. The audit checks that it wakes
+        // Allow the parent to go to sleep even if it has no child to wait for. A separate check verifies that it wakes
         // again.
         if has_new || outcomes.iter().copied().any(is_stored) || answer != Ok(Stepped::Stored) {
             return Ok((Ok(Stepped::Sleeping), first));

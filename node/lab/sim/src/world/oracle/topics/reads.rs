@@ -1,6 +1,8 @@
-//! Checks reads of topics with gaps. A topic can change during a read, so the check considers every version of the
-//! topic during the read. A returned record must match the query in at least one version. A record that matches in all
-//! versions must be returned.
+//! Checks reads of topics whose offsets have gaps.
+//!
+//! A topic can change while it is being read, so the check considers every state that the topic had in that time. A
+//! record is allowed in the result if it matched the query in any of those states. It is required if it matched in all
+//! of them.
 
 use std::ops::RangeInclusive;
 
@@ -29,7 +31,7 @@ pub enum Query {
 pub struct Page<'a> {
     pub topic: &'a str,
     pub query: Query,
-    /// The range of offsets that the answer covers. No matching record in this range must be missing.
+    /// The range of offsets that the answer covers. The answer must contain every matching record in this range.
     pub offsets: RangeInclusive<u64>,
     /// The high watermark and the log start offset, if the node has reported them.
     pub ends: Option<(u64, u64)>,

@@ -1,6 +1,7 @@
-//! The workers that test a pair of features. Whenever a feature begins, the handler of the main job (or of its first
-//! child) performs the worker's side of that feature. The handler keeps extending its job's deadline meanwhile. All
-//! other jobs end at once.
+//! The workers for a test of two features in combination.
+//!
+//! The handler of the main job, or of its first child, does the worker's part of each feature when the test starts that
+//! feature. In between, it keeps extending its job's deadline. All other jobs end at once.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -18,13 +19,13 @@ const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
 /// The number of extension requests that a handler still sends after its job is cancelled. Sending them all takes
 /// longer than the job's ack timeout.
 const EXTENSIONS_AFTER_CANCEL: u32 = 5;
-/// The names of two joins. The children of `JOIN` have the job options of the feature pair. If the cluster refuses
-/// them, the handler uses `PLAIN_JOIN` instead.
+/// The names of the handler's two waits for child jobs. With `JOIN`, the children get the job options of the two
+/// features under test. If the cluster refuses those options, the handler falls back to `PLAIN_JOIN`.
 const JOIN: &str = "parts";
 const PLAIN_JOIN: &str = "plain";
 
 impl FeaturePairRun {
-    /// Runs a worker for the pair's queue. Never returns.
+    /// Runs a worker for the queue on which the two features are tested. Never returns.
     pub(super) async fn serve(&self) {
         let program = &self.program;
         let group = program.client.group(self.queue, QUEUE_GROUP);
@@ -99,11 +100,12 @@ impl FeaturePairRun {
         run.run_action(action.0, action.1).await
     }
 
-    /// Lists children with the options of the pair, or plain children if the cluster refuses those.
+    /// Starts child jobs and waits for them. The children get the options of the two features under test, or no such
+    /// options if the cluster refuses them.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD_JOB_ID, "sibling"]);
-        // In log format 5, do not give the children a key if the second feature turns on order by key. Turning it on
-        // can block a child that has a key.
+        // In log format 5, use plain children without a key if the second feature under test turns on ordering by key.
+        // Turning that on can block a child that has a key.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
         if is_safe && run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {
