@@ -170,8 +170,9 @@ impl Messages {
         })
     }
 
-    /// Returns the start offset for a conversation's socket; see [`first_offset`]. Concurrent sockets share one request
-    /// for the topic's end, because a node answers strong reads one at a time.
+    /// Returns the offset at which a WebSocket starts to read the topic `convo`; see [`first_offset`]. Sockets that
+    /// open at the same time share one request for the topic's end, because a node answers strongly consistent reads
+    /// one at a time.
     pub(crate) async fn socket_start_offset(
         &self,
         convo: &str,
@@ -311,9 +312,9 @@ impl Messages {
 /// Returns the offset at which reading starts: `from`, or [`DEFAULT_HISTORY`] records before the end if `from` is
 /// `None`.
 ///
-/// A `from` beyond the end must come from an older cluster, so reading then starts at the end. This applies only if
-/// `page` comes from a strong read. After a local read, `from` is kept, because the node may just lack the newest
-/// records.
+/// `from` can be beyond the end that `page` reports. If the read was strongly consistent, `from` must stem from an
+/// earlier cluster, so reading starts at the end. If the read was local, `from` is kept, because the node might only be
+/// lagging.
 fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
     let end = page.high_watermark + 1;
     match from {

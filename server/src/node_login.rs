@@ -37,9 +37,9 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
     Ok(())
 }
 
-/// Returns when the gateway is locked out: `lockout` has reported a refused login continuously for
-/// [`denial::PATIENCE`]. If the gateway has started nodes itself, keeps logging the error instead of returning, because
-/// ending the gateway would stop these nodes.
+/// Waits until the gateway is locked out, which means that `lockout` has reported a refused login for
+/// [`denial::PATIENCE`] without a break. If the gateway has started nodes itself, this only keeps logging the error,
+/// because ending the gateway would stop those nodes.
 pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_nodes: impl Fn() -> bool) {
     let mut since = Instant::now();
     loop {

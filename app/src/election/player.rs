@@ -69,7 +69,7 @@ impl Player {
             });
             match timer {
                 Some(timer) => on_cleanup(move || timer.clear()),
-                // There is no timer at the last step or while the tab is hidden, so stop the replay in both cases.
+                // The replay was running, but has now reached the last step or the tab is hidden. Stop it.
                 None if before == Some(true) => is_playing.set(false),
                 None => {}
             }
@@ -90,8 +90,8 @@ impl Player {
 
     /// Returns the index of the shown step and the number of steps.
     ///
-    /// Reads the story before `current`. An effect that reads `current` first would miss a change of the story if
-    /// `current` keeps its value.
+    /// The number of steps must be read before `current`. In the other order, a reactive effect would not notice new
+    /// steps as long as `current` keeps its value.
     fn position(self) -> (usize, usize) {
         let count = self.step_count();
         (self.current.get(), count)

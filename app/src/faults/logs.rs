@@ -1,4 +1,5 @@
-//! The logs of all nodes beside the switches, so that a fault and its effect are in view together.
+//! Shows the logs of all nodes next to the switches that inject faults, so that a fault and its effect are in view
+//! together.
 
 use leptos::prelude::*;
 

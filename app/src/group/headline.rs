@@ -29,7 +29,7 @@ pub(super) struct Causes {
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
-    /// The time until a worker's deferral of the whole queue ends, in milliseconds.
+    /// If a worker has put off the whole queue until later: the time that remains, in milliseconds.
     pub deferred_ms: Option<u64>,
     /// Whether the user's role may use the buttons that the advice mentions.
     pub may_operate: bool,
@@ -212,7 +212,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
-    // Dead, parked and lost jobs get no further attempt, so a headline about them does not announce the next attempt.
+    // Do not announce a next attempt in a headline about dead, parked or lost jobs, because they get none.
     let has_ended = matches!(of.harms.first(), Some(Harm::Dead | Harm::Parked | Harm::Lost));
     let next = of
         .next_attempt_in_ms
@@ -234,7 +234,8 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         advice(group, &of, causes),
         next.map(|ms| format!("The next retrying job is due in {}.", rough_duration(ms)))
             .unwrap_or_default(),
-        // Mention the deferral here only if the group has a harm. Otherwise the headline already mentions the deferral.
+        // If the group has no other problem, the headline itself says that the group is deferred. Otherwise say it
+        // here.
         describe_deferral(&summary.group, &of, causes)
             .filter(|_| !of.harms.is_empty())
             .map(|deferral| format!("A {deferral}."))
@@ -279,8 +280,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         .join(" ")
 }
 
-/// The delivery window before log format 3: the nodes deliver no message that is more than this many messages ahead,
-/// counting from the oldest unacknowledged message.
+/// Before log format 3, the nodes deliver at most this many messages ahead of the oldest unacknowledged message.
 const LEGACY_DELIVERY_WINDOW: u64 = 1_024;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The parked keys of a group, and the button that redrives an open dead letter.
+//! Shows the keys of a group that are blocked by a dead job (parked keys), and the button that sends a dead letter back
+//! to its group.
 
 use leptos::prelude::*;
 use wiber_api::{
@@ -46,9 +47,9 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
         record.headers.get("dead-topic")?,
         record.headers.get("dead-group")?,
     );
-    // Offer the button only in the group's own dead-letter topic. The button redrives by offset, and an offset from a
-    // copy of that topic would not be valid. The second test accepts an overlong topic name, which the cluster shortens
-    // and ends with `~` and a hash.
+    // Offer the button only in the group's own dead-letter topic. The button names the record by its offset, which
+    // would be wrong in a copy of that topic. If the topic's name would be too long, the cluster shortens it and
+    // appends `~` and a hash, so accept that form too.
     let own = format!("dead.{topic}.{group}");
     if record.topic != own
         && record
@@ -84,8 +85,8 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     )
 }
 
-/// Loads `(offset, id)` for each of the queue's newest dead jobs, but only while the queue has parked keys. A separate
-/// request is needed because the group's report contains no job ids.
+/// Loads `(offset, id)` for each of the queue's newest dead jobs, because the group's report contains no job ids. Loads
+/// nothing unless the report lists a parked key (a key that a dead job blocks).
 fn load_dead_job_ids(group: Group) -> Memo<Vec<(u64, String)>> {
     let may_read = has_role(UserRole::Publish);
     let is_needed =

@@ -22,7 +22,7 @@ pub(super) fn percent_of(part: u64, whole: u64) -> f64 {
     100.0 * part.min(whole) as f64 / whole.max(1) as f64
 }
 
-/// The stored offsets of a topic, from the left edge to the right edge.
+/// The horizontal axis of a topic's diagram. It runs from the oldest stored offset to the topic's end.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Scale {
     pub start: u64,
@@ -48,7 +48,7 @@ impl Scale {
         position(self.end.saturating_sub(offset), self.span())
     }
 
-    /// Returns the message at `x` percent.
+    /// Returns the offset of the message that is drawn at the horizontal position `x`, in percent.
     pub(super) fn offset_at(self, x: f64) -> u64 {
         let distance = ((1.0 - x / 100.0) * (self.span() as f64).ln_1p()).exp_m1().ceil();
         self.end - (distance as u64).min(self.span())

@@ -1,4 +1,4 @@
-//! The form that asks for a person's name and puts it into the address, with or without wasm.
+//! The form that asks for a person's name and puts it into the page's URL. It works with or without wasm.
 
 use leptos::prelude::*;
 

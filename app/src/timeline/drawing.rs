@@ -38,11 +38,11 @@ const NARROW_PX: i64 = 480;
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
     pub width: i64,
-    /// Whether the lanes are close together, as in the panel of the Cluster page.
+    /// Whether the timeline's rows are close together, as in the panel of the Cluster page.
     pub compact: bool,
 }
 
-/// The vertical positions of the lanes, in pixels.
+/// The vertical positions of the timeline's rows (lanes), in pixels.
 struct Heights {
     clients_y: i64,
     first_y: i64,
@@ -92,8 +92,8 @@ struct Drawing<'a> {
     is_at_end: bool,
 }
 
-/// Returns the events that have a lane and pass the filter. When a node replays its log, only the last apply event of
-/// the replay is kept.
+/// Returns the events that belong to a row (lane) of the diagram and pass the filter. When a node replays its log, only
+/// the last apply event of the replay is kept.
 pub fn visible_events<'a>(
     known: &[&'a TraceEvent],
     lanes: &[Lane],
@@ -243,8 +243,8 @@ impl Drawing<'_> {
             .map(|(index, lane)| {
                 let stretches = lane_sections(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
-                    // Use the lane's current state, because no event records when the node stopped taking part in the
-                    // cluster.
+                    // Show the node as outside the cluster if it is outside now. The trace cannot tell, because no
+                    // event is recorded when a node stops taking part.
                     _ if lane.is_outside => LaneState::Outside,
                     Some(stretch) => stretch.state,
                     None => LaneState::Unknown,

@@ -125,8 +125,8 @@ impl Inner {
                 command.clone(),
                 until,
                 move |answer: &Answer| {
-                    // If the answer is `OLDER_FORMAT`, tell `judge` that no earlier attempt took effect. The log format
-                    // never decreases, so it was too old for every earlier attempt as well.
+                    // The answer `OLDER_FORMAT` proves that no earlier attempt took effect, so tell `judge` that. The
+                    // log format never decreases, so it was too old for the earlier attempts as well.
                     judge(answer, is_open && answer.reply != OLDER_FORMAT)
                 },
             )
@@ -207,9 +207,8 @@ impl Inner {
             to.publishes.ask_checking_format(command, cluster.cloned(), verbs),
         )
         .await;
-        // After a timeout, mark the connection as lost only if time remains for a retry. All calls share this
-        // connection, and marking it as lost replaces it. Without this condition, one call with a short deadline would
-        // break the connection for all other calls.
+        // Mark the connection as lost only if the attempt's own timeout expired before the caller's deadline. All calls
+        // share this connection, so one call with a short deadline must not break it for the others.
         if answer.is_err() && attempt_end < until {
             self.dialer.lost.mark_lost(to.publishes.name());
         }

@@ -92,9 +92,8 @@ impl GroupOptions {
         self
     }
 
-    /// Sends the acknowledgement timeout and the maximum number of delivery attempts only until the first successful
-    /// join. Without this option, the member sends them on every rejoin, and so overwrites changes that others have
-    /// made to these settings.
+    /// Applies the acknowledgement timeout and the maximum number of delivery attempts only when the member first
+    /// joins. By default it sends them on every rejoin, which overwrites any changes that others have made.
     #[must_use]
     pub fn set_once(mut self) -> Self {
         self.sets_once = true;
@@ -208,7 +207,7 @@ impl Member {
         }
     }
 
-    /// Like [`Self::next`], with the keys of the records.
+    /// Like [`Self::next`], but each record includes its key.
     pub async fn next_detailed(&mut self) -> Option<Detailed<MemberEvent>> {
         let event;
         (event, self.restart, _) = self.events.recv().await?;
@@ -276,9 +275,9 @@ impl MemberHandle {
         self.drain.cancel();
     }
 
-    /// Like [`Self::drain`], and also returns records to the group: those delivered after the receipt `after`, or all
-    /// records if `after` is `None`. The returned records use up no delivery attempt. Some of them can still arrive,
-    /// and the program must ignore them.
+    /// Like [`Self::drain`], but also gives records back to the group, without using up a delivery attempt. These are
+    /// the records delivered after the receipt `after`, or all records if `after` is `None`. Some of them can still
+    /// arrive, and the program must ignore them.
     ///
     /// If `detaches` is true, the member also leaves the group. Its worker keeps the records up to `after` until their
     /// deadlines.
@@ -371,7 +370,7 @@ impl Client {
         self.join_as(topic, group, options, None)
     }
 
-    /// Like [`Self::join`]. With `terms`, joins an existing group as a worker.
+    /// Like [`Self::join`]. If `terms` is set, the group must already exist, and the member joins it as a worker.
     fn join_as(
         &self,
         topic: &str,

@@ -212,7 +212,7 @@ impl Published {
             || (self.offset.is_none() && self.serial().is_some())
     }
 
-    /// Returns the serial of a job, from log format 5 on.
+    /// Returns the job's serial number, if this is the answer to an enqueue. Nodes send one from log format 5 on.
     pub(crate) fn serial(&self) -> Option<u64> {
         match JobReply::parse(&self.line)? {
             JobReply::Enqueued(job) => job.serial,
@@ -370,8 +370,8 @@ impl Inner {
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
-            // The topic has not reached the expected offset yet, and an earlier attempt could still arrive. If the
-            // topic reaches that offset first, the earlier attempt succeeds. So report the outcome as unknown.
+            // Report the outcome as unknown, because an earlier attempt could still succeed. It might be delayed, and
+            // arrive once the topic has reached the expected offset.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {
@@ -380,9 +380,9 @@ impl Inner {
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
-            // An earlier attempt got no definite answer, so report the outcome as unknown. That attempt might have
-            // stored the message before the id expired or the user lost a right. It could also arrive late, and succeed
-            // because the cause of this refusal is gone by then.
+            // This attempt was refused, but an earlier one got no definite answer, so the outcome is unknown. The
+            // earlier attempt might have stored the message before the cause of the refusal arose. Or it might arrive
+            // late, after that cause is gone.
             Outcome::Done(Err(
                 PublishError::IdExpired { .. }
                 | PublishError::Rejected(_)

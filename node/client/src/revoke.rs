@@ -1,6 +1,8 @@
-//! Revokes the lost connections before the client sends a change. Once a call has succeeded, none of its earlier
-//! attempts can then take effect, even if a frozen node or the network has delayed an attempt for a long time. Needs
-//! log format 5.
+//! Keeps a delayed request on a lost connection from taking effect later.
+//!
+//! Before the client sends a change, it has the cluster revoke the connections that it has lost. So once a call has
+//! succeeded, none of its earlier attempts can take effect, however long a frozen node or the network has delayed them.
+//! Needs log format 5.
 
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
@@ -11,7 +13,8 @@ use wiber_protocol::{
 use crate::{Inner, reasons::Reason};
 
 impl Inner {
-    /// Revokes the lost connections through `node`. After an error, the caller must not send its change.
+    /// Asks `node` to revoke this client's lost connections, so that delayed requests on them cannot take effect. After
+    /// an error, the caller must not send its change.
     pub(crate) async fn revoke_lost(&self, node: usize, until: Instant) -> Result<(), Reason> {
         if self.dialer.lost.names().is_empty() {
             return Ok(());

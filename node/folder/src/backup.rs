@@ -175,11 +175,13 @@ pub struct Reader<R> {
     input: R,
     sum: RunningChecksum,
     pub header: Header,
-    /// The state as of the retention cut, encoded. Empty if retention has not deleted anything.
+    /// The encoded state at the point up to which retention has deleted the log. Empty if retention has not deleted
+    /// anything.
     pub snapshot: Bytes,
     /// The log format that the snapshot needs.
     pub log_format: u32,
-    /// The position of the last entry read. Before the first entry is read, this is the position of the retention cut.
+    /// The position of the last entry read. Before the first read, the position up to which retention has deleted the
+    /// log.
     pub last: Option<LogId>,
     /// A restore needs at least the log entries up to this index. They contain the record copies that the snapshot
     /// refers to.

@@ -54,7 +54,8 @@ pub(crate) fn set_aside(folder: &Path, now_us: i64) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Completes the move that has begun in a locked folder, if any.
+/// Completes an interrupted move of data files: setting the old data aside, or moving restored data into place. The
+/// folder must be locked.
 pub(crate) fn complete_pending_move(folder: &Path, now_us: i64) -> io::Result<()> {
     if folder.join(SETTING_ASIDE_DIR).is_dir() {
         set_aside(folder, now_us)?;

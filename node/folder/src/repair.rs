@@ -47,8 +47,9 @@ pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E
     })
 }
 
-/// Atomic files with a copy in memory of the contents that were last read or written. A damaged file is rewritten from
-/// that copy, so no other code must write these files.
+/// Atomic files that can be repaired from memory. Keeps a copy of what was last read from or written to each file, and
+/// restores a damaged file from that copy. No other code must write these files, because a repair would undo its
+/// changes.
 pub struct RepairableFiles {
     files: Arc<dyn AtomicFiles>,
     kept: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
@@ -89,8 +90,8 @@ impl AtomicFiles for RepairableFiles {
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut kept = self.lock();
         let replaced = self.files.replace(path, bytes);
-        // A replacement can write the new contents and still fail. So after an error, read the file to see which
-        // contents it holds.
+        // Replacing the file can fail after the new contents are already in place. So after an error, read the file to
+        // see which contents it holds.
         if replaced.is_ok()
             || self
                 .files

@@ -64,8 +64,8 @@ pub use self::error::LineError;
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.
 pub const MAX_LINE_BYTES: usize = crate::record::MAX_BODY_BYTES + 4096;
-/// Maximum length of a reply line in bytes: three times the size of the largest message, which can grow that much when
-/// encoded as text, plus 64 KiB for headers and names.
+/// Maximum length of a reply line in bytes. The largest message can triple in size when encoded as text, and 64 KiB
+/// more are allowed for headers and names.
 pub const MAX_ANSWER_LINE_BYTES: usize = 3 * crate::record::LARGEST_BODY_BYTES + (64 << 10);
 /// Maximum number of records that one `HISTORY` returns. The limit keeps one reply from occupying the connection for
 /// too long.
@@ -81,7 +81,7 @@ pub const DEFAULT_READ_RECORDS: u64 = 50;
 /// Maximum number of messages in one `BATCH`.
 pub const MAX_BATCH_RECORDS: usize = 1_000;
 /// Maximum total size of the bodies, ids, keys and headers in one `BATCH`, in bytes. Ids that the node generates do not
-/// count. See [`InputLimits`] for larger messages.
+/// count. See [`InputLimits`] for the limit in a cluster that allows larger messages.
 pub const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Maximum number of topics that one `TOPICS` returns. The next `TOPICS` can start after the last name.

@@ -184,7 +184,8 @@ pub(super) fn write_group_change_refusal(
         PublishOutcome::Job(JobOutcome::Steered { .. }) => {
             WorkRefusal::TooManyPending.write(TOO_MANY_PENDING, out);
         }
-        // Unexpected: a change of a group has no other refusals. Report the result as unknown.
+        // This should not happen, because all possible refusals of a group change are handled above. Report the result
+        // as unknown.
         _ => Reply::TimeoutWaitingCommit.write(out),
     }
 }

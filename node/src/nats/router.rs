@@ -119,7 +119,8 @@ struct Subscribers {
     clients: BTreeSet<Key>,
     /// The subscriptions of other nodes, each with the number of clients on that node that it represents.
     nodes: BTreeMap<Key, usize>,
-    /// The `sid` that this node used to announce `clients` to the other nodes, as one subscription.
+    /// This node announces all of `clients` to the other nodes as one subscription. This is that subscription's id
+    /// (`sid`).
     announced: u64,
 }
 
@@ -318,7 +319,7 @@ impl Router {
         Ok(())
     }
 
-    /// Ends a subscription as soon as it has received `max` messages since its start.
+    /// Makes a subscription end once it has received `max` messages in total.
     pub(super) fn unsubscribe(&mut self, id: ConnectionId, sid: &str, max: u64) {
         let Some(Connection { subscriptions, .. }) = self.connections.get_mut(&id) else {
             return;

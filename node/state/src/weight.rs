@@ -1,6 +1,6 @@
 //! Estimates how much of the log some records occupy. A record's *weight* is the size of its body plus a constant.
 
-/// The weight that each record adds to its body size: roughly the bytes of its id and timestamps.
+/// The bytes that are added to a record's body size to estimate its size in the log: roughly its id and timestamps.
 const RECORD_WEIGHT: u64 = 64;
 
 pub(super) fn weight(records: u64, bytes: u64) -> u64 {
@@ -16,8 +16,8 @@ pub(super) fn proportional_bytes(bytes: u64, part: u64, whole: u64) -> u64 {
 /// The place in the log where some live records are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogLocation {
-    /// The index of the log entry that originally contained the records (their *address*). If a chunk covers this
-    /// address, the records are in that chunk. Otherwise they are still in the original entry.
+    /// The index of the log entry that first contained the records (their *address*). They are still in that entry,
+    /// unless log cleaning has copied them to a newer one (a chunk).
     Origin(u64),
     /// The records are in the index segment that begins at this log index.
     Segment(u64),

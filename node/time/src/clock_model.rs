@@ -7,8 +7,8 @@ use crate::{Interval, MS, Now, SECOND, drift_offset_ns};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
 pub const MAX_RATE_CHANGE_PPB_PER_S: i64 = 20_000;
-/// The longer the time since the previous update, the more an update can change the rate. That time is capped at this
-/// value, so that a long pause does not allow a large sudden change.
+/// An update can change the clock's rate in proportion to the time since the previous update. At most this much time
+/// counts, so that a long pause does not allow a large sudden change.
 const MAX_STEERING_INTERVAL_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;
@@ -21,7 +21,7 @@ const BOUND_GROWTH_PPB: i64 = 8_000_000;
 /// A straight line that converts a node's monotonic clock to cluster time, from `at_ns` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockModel {
-    /// The start of the line, as a monotonic time.
+    /// The monotonic time from which the model extrapolates.
     pub at_ns: i64,
     /// Cluster time minus the monotonic clock, at `at_ns`.
     pub ahead_ns: i64,
@@ -100,9 +100,9 @@ pub struct Reading {
 /// The error bound of cluster time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// Maximum difference between this node's cluster time and the cluster time of a majority of nodes, in nanoseconds.
+    /// The error bound, in nanoseconds: this node's cluster time is at most this far from that of a majority of nodes.
     pub ns: i64,
-    /// The error bound `ns` is valid until this monotonic time. After that, the bound grows.
+    /// The error bound equals `ns` until this monotonic time. After that, it grows.
     pub until_ns: i64,
     /// After this monotonic time, the error bound is no longer valid.
     pub ends_ns: i64,
@@ -154,8 +154,8 @@ pub fn peer_cluster_offset(offset: Interval, ahead_ns: i64, rate_ppb: i64, age: 
     .widened(max_divergence_ns(age.hi))
 }
 
-/// A peer can rely on a clock model for this long after it was sent. During this time, the sender promises to change
-/// its own model only slowly.
+/// For this long after a node has sent its clock model, the receiver is allowed to rely on it. The sender promises to
+/// change its model only slowly during this time.
 pub const LEASE_NS: i64 = wiber_protocol::probe::LEASE_MS * MS;
 /// A node waits this long before it switches to a very different clock model, so that no peer still uses its old model.
 /// The wait is 1 % longer than [`LEASE_NS`], because a peer's clock can run slower.

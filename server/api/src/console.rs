@@ -1,4 +1,4 @@
-//! The answers of the routes for daily work: clients, trends and current values.
+//! Response types of the HTTP routes for connected clients, trends and current values.
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::clients::NodeClients;
@@ -32,7 +32,7 @@ pub struct RefusalCount {
     pub count: u64,
 }
 
-/// Up to an hour of one figure.
+/// The values of one metric over time, for up to an hour.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Trend {

@@ -85,8 +85,8 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count_refusal(Cause::Connections))?;
-    // Exempt this connection from the HTTP server's limits for connections without a token. From here on, only
-    // `eviction` limits this unauthenticated socket, whatever its address.
+    // Stop applying the HTTP server's limits for unauthenticated connections to this socket. Until it authenticates,
+    // only `eviction` limits it, whatever its address.
     upgraded.0.cancel();
     Ok(answer)
 }

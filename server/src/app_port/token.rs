@@ -18,8 +18,8 @@ const MAX_IAT_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value is almost certainly in milliseconds instead of seconds, so
 /// the token would never expire.
 const LATEST_EXP_MS: i64 = 253_402_300_800_000;
-/// An SDK is told to refresh its token this long before `exp`. A short-lived token is refreshed after three quarters of its
-/// remaining time.
+/// An SDK is told to refresh its token this long before `exp`. A short-lived token is instead refreshed after three
+/// quarters of its remaining time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
 /// Upper limit for the refresh delay that is sent to an SDK. The timers of some SDKs overflow beyond 2³¹ ms.
 const MAX_TTL_S: u32 = 2_000_000;

@@ -1,5 +1,5 @@
-//! One client's subscription. The reader finds its start position and joins a feed. It leaves the feed if the feed can no
-//! longer serve it.
+//! One client's subscription. The reader finds its start position and joins a *feed*: a subscription at the nodes that
+//! several clients share. It leaves the feed if the feed can no longer serve it.
 
 mod alone;
 mod paging;
@@ -90,8 +90,8 @@ impl Reader {
         self.cluster.as_deref()
     }
 
-    /// Returns the topic's end as it was when the reader started, or when the topic's offsets restarted. Returns `None`
-    /// unless the reader uses the feed of a single topic.
+    /// Returns where the topic ended when the reader started, or when the topic's offsets last began again at 1. `None`
+    /// unless the reader follows a single topic through its shared feed.
     pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
         self.end.as_ref()
     }

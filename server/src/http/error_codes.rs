@@ -1,7 +1,7 @@
 //! Adds `code` to every JSON error under `/api/`.
 //!
-//! This is a middleware for two reasons. Errors come from handlers, from server functions and from other middlewares.
-//! And the simple routes share handlers with routes under `/api/`, but their errors must stay without `code`.
+//! A middleware does this, because handlers cannot. Errors also come from server functions and other middlewares. And
+//! some handlers also serve routes outside `/api/`, whose errors must not have `code`.
 
 use axum::{
     body::{Body, to_bytes},

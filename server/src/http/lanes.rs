@@ -61,7 +61,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 type LanePath = PathOf<(String, String, String)>;
 
-/// Adds the queue's group to a path that names a queue and a lane.
+/// Turns the path parameters `(queue, lane)` into `(queue, group, lane)`, using the consumer group that every queue
+/// has.
 fn lane_of_queue(PathOf((queue, lane)): PathOf<(String, String)>) -> LanePath {
     PathOf((queue, QUEUE_GROUP.to_owned(), lane))
 }

@@ -1,6 +1,6 @@
 //! Redacts jobs, workers and schedules for the lowest role, `look`, which sees only names, states and times.
 //!
-//! Programs build ids and the names of steps from their data, so these are hidden, too. Each function copies only the
+//! Job ids and step names are hidden too, because programs build them from their data. Each function copies only the
 //! fields that it names, so a new field is hidden by default.
 
 use wiber_api::role::UserRole;

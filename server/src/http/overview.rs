@@ -34,9 +34,9 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 /// takes longer but is repeated less often. So open dashboard pages use the same share of a node's time for any number
 /// of topics.
 const CACHE_US_PER_TOPIC: u64 = 50;
-/// An overview that was built from listings is cached for its build time multiplied by this factor.
+/// When an overview is built by listing the topics, it is cached for this many times as long as it took to build.
 const LISTED_REUSE_FACTOR: u32 = 20;
-/// An overview from listings ends after this many pages of 1,000 topics.
+/// When an overview is built by listing the topics, it reads at most this many pages of 1,000 topics.
 const MAX_LISTED_PAGES: usize = 20;
 /// Maximum length of `filter` and `after`, in bytes. Every name is shorter.
 const MAX_QUERY_BYTES: usize = 1_024;

@@ -37,7 +37,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("POST /api/queues/{queue}/jobs/{id}/cancel", cancel)
         .summary("cancel_job", "Cancel a job")
         .errors(&[409, 504]);
-    // The routes `jobs/retry` and `jobs/cancel` would shadow jobs with these two ids, so add explicit routes for such jobs.
+    // A job's id can be `retry` or `cancel`. The bulk routes `jobs/retry` and `jobs/cancel` would hide such a job, so
+    // add a `GET` route for each.
     for id in ["retry", "cancel"] {
         let show_it = move |gateway, connection, PathOf(queue), query| {
             show(gateway, connection, PathOf((queue, id.to_owned())), query)
@@ -98,7 +99,8 @@ async fn show(
     }
     let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
     let found = match Box::pin(job.get()).await {
-        // The job has ended, and was then deleted together with its queue. Answer with `ended`, the result of the wait.
+        // The job ended during the wait, and was then deleted together with its queue. Answer with what the wait
+        // returned (`ended`).
         Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
         found => found,
     };
@@ -135,7 +137,8 @@ async fn retry(
 /// How to cancel a job.
 #[derive(JsonSchema)]
 struct CancelOptions {
-    /// Asks a Python worker with processes to kill the handler's process. The default is false.
+    /// Asks the worker to kill the process that runs the handler. Only for Python workers that run handlers in separate
+    /// processes. The default is false.
     #[schemars(with = "Option<bool>")]
     kill: bool,
 }

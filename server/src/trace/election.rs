@@ -59,8 +59,8 @@ impl TraceExcerpt {
             .collect()
     }
 
-    /// Returns the election of `term`, or the newest election if `term` is `None`. If `has_leader` is true, a term with
-    /// only failed pre-votes is never chosen as the newest.
+    /// Returns the election of `term`. If `term` is `None`, returns the newest election, but skips terms with only
+    /// failed pre-votes if `has_leader` is true.
     pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
         let events = self.events();
         let [voted, known] = self.election_times();
@@ -120,7 +120,8 @@ fn build_story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<Elec
     })
 }
 
-/// Returns a voter's state before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
+/// Returns a voter's state at the start of the election. If the voter showed no sign of life up to the time `over_us`,
+/// its role is `Silent`.
 fn initial_voter_state(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
     let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
     let rpcs = || {
@@ -134,9 +135,9 @@ fn initial_voter_state(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> Ele
         .filter_map(|rpc| rpc.received.or(rpc.returned))
         .chain(facts.events_of_node(id, EventKind::Append));
     let is_heard = asks || signs.any(|event| facts.shifts.corrected_time(event) <= over_us);
-    // Decide whether the node was running at the election's first step. The node that first asked for votes was
-    // certainly running. Assume that any other node was running too, unless there was an outage, or the node started
-    // after the last message from the leader.
+    // Decide whether the node was running when the election began. The node that first asked for votes certainly was.
+    // Assume that the others were too, with two exceptions: the cluster had an outage, or the node started after the
+    // leader's last message.
     let was_there = facts.first_actor() == Some(id)
         || !(facts.had_outage()
             || facts

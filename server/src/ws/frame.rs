@@ -21,7 +21,7 @@ pub(super) enum Frame {
         logical_time: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         group: Option<String>,
-        /// The id of the cluster, for resuming.
+        /// The cluster's id. A client needs it to resume the subscription later.
         #[serde(skip_serializing_if = "Option::is_none")]
         cluster: Option<String>,
         /// The log index for resuming a single topic. Once a record has arrived, use the record's `log_index` instead.
@@ -31,17 +31,19 @@ pub(super) enum Frame {
     Record {
         payload: Box<RecordDetails>,
     },
-    /// With `table`: the table is complete, and all further records are changes.
+    /// Sent if `table` was requested: the current value of every key has been sent, and all further records are
+    /// changes.
     Live,
     /// The browser reads too slowly and is this many records behind. It will still receive all of them.
     Lagging {
         records: u64,
     },
-    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a pattern, both
-    /// are Lamport times. If `from` equals `to`, some later records were deleted, and the remaining records are still
-    /// delivered.
+    /// The subscription skipped deleted records, from `from` up to but not including `to`. Both are offsets for a
+    /// single topic, and Lamport times for a pattern.
+    ///
+    /// If `from` equals `to`, the deleted records are somewhere further on. The records that still exist are delivered.
     Skipped(Gap),
-    /// With `heartbeat`: the link to the gateway works.
+    /// Shows that the connection to the gateway works. Sent only if `heartbeat` was requested.
     Heartbeat,
     /// The gateway is connected to no node. It reconnects on its own.
     Disconnected {
@@ -50,7 +52,7 @@ pub(super) enum Frame {
     /// The browser's acknowledgement is stored.
     Acked {
         offset: u64,
-        /// The stored results of a finish.
+        /// If the browser sent messages with its acknowledgement, the result of storing each one.
         #[serde(skip_serializing_if = "Option::is_none")]
         messages: Option<Vec<StoredResult>>,
     },
@@ -71,7 +73,7 @@ pub(super) enum Frame {
     Nacked {
         offset: u64,
     },
-    /// The member gets no further records, and keeps those that it has.
+    /// The group member receives no new records, but keeps the ones that it is working on.
     Draining,
     /// A command from the browser is invalid or has failed.
     Error {

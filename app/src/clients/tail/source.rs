@@ -69,7 +69,7 @@ impl Tail {
         rows.truncate(KEPT_ROWS);
     }
 
-    /// Follows the NATS subjects that match `pattern`. Returns the reason why the tail ended.
+    /// Follows the NATS subjects that match `pattern`. Returns the reason why it stopped.
     async fn follow_subjects(self, pattern: String) -> String {
         let request = NatsTail {
             session: js_sys::Math::random().to_bits() >> 16,

@@ -16,8 +16,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug)]
 pub(crate) enum MemberConfig {
     Says(Arc<FileSummary>),
-    /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's file. The
-    /// member's file still counts, so that the retention does not shrink while the member restarts.
+    /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's. That last
+    /// known file still counts, so that the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
     /// The member's version is too old to report its `cluster.yaml`.
     Older,
@@ -48,11 +48,11 @@ pub(crate) struct AgreedSettings {
 pub(crate) struct VoterConfigs<'a> {
     /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
     pub sets: Vec<Vec<MemberConfig>>,
-    /// This node's file. If a voter's version is too old to report its file, the voter is assumed to have the limits in
-    /// this file.
+    /// A summary of this node's `cluster.yaml`. Its limits are also assumed for voters whose version is too old to
+    /// report their own file.
     pub own: &'a FileSummary,
-    /// Shortening the retention needs answers from a majority. If this flag is set, a voter counts as having answered
-    /// even if its version is too old to report its file.
+    /// Whether a voter that is too old to report its `cluster.yaml` still counts as having answered. This matters
+    /// because shortening the retention needs answers from a majority.
     pub counts_older: bool,
     /// True if the cluster has a single voter, and that voter's `cluster.yaml` could be older than the settings in the
     /// log. The file then cannot shorten the retention.
@@ -149,8 +149,8 @@ mod tests {
         Says(file(value))
     }
 
-    /// Runs the decision on the first voter, with a previous retention age and topic limit of 30. Returns the new
-    /// `(retention age, topic limit)`.
+    /// Decides the settings as the first voter would, if the retention age and the topic limit were both 30 before.
+    /// Returns the new `(retention age, topic limit)`.
     fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
         let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),

@@ -29,8 +29,8 @@ pub(crate) struct LocalMember {
     pub is_dismissed: AtomicBool,
     /// Whether the client has asked the node to stop assigning records to it.
     pub has_drained: AtomicBool,
-    /// Whether the client refuses even the records that are already assigned to it. `has_drained` stops only new
-    /// assignments.
+    /// Whether the client accepts no more records at all, not even those already assigned to it. In contrast,
+    /// `has_drained` stops only new assignments.
     pub has_stopped: AtomicBool,
 }
 

@@ -46,9 +46,9 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                // If a group has sleeping jobs and its progress is not computed yet, send a default `progress` instead
-                // of omitting the field. Without the field, clients would show the group's lag instead, and the lag
-                // wrongly counts sleeping jobs as waiting.
+                // For a group with sleeping jobs, always send `progress`, with default values if it is not computed
+                // yet. Otherwise clients would fall back to the group's lag, which wrongly counts sleeping jobs as
+                // waiting.
                 progress: findings.progress(line).or_else(|| {
                     consumer
                         .filter(|of| of.sleeping_count() > 0)
@@ -189,9 +189,9 @@ impl Broker {
             groups,
         };
         for offset in publish_time_offsets(&report) {
-            // If the record at `offset` is deleted, `fetch` returns the next record instead. Use that record's time
-            // only if `offset` is a group's position, because it is then the group's oldest unfinished record. For any
-            // other deleted offset, report no time.
+            // If the record at `offset` is deleted, `fetch` returns the next record instead. That record's time is
+            // still useful if a group is about to read `offset`, because it is then the group's oldest unfinished
+            // record. Otherwise report no time.
             let is_position = report
                 .groups
                 .iter()

@@ -1,10 +1,9 @@
-//! Serves programs built on older libraries, which expect a job's result in the topic `results.<queue>`, with the job's
-//! id as its key. A result in that form is called *released*.
+//! Serves job results to programs that use older libraries. These look in the topic `results.<queue>`, with the job's
+//! id as the key. A result in that form is called *released*.
 //!
-//! If an older library has published the job, its result is really stored in that topic. Jobs from `ENQUEUE` store
-//! nothing there, because every job would add a key to the topic. Their results are stored in separate records, called
-//! notes. When a client reads or subscribes to the id of one of these jobs, the node builds a synthetic record from the
-//! note.
+//! If an older library has published the job, its result really is in that topic. A job from `ENQUEUE` stores its
+//! result elsewhere, in a record called a note, so that the topic does not gain a key for every job. When a client
+//! reads or subscribes to such a job's id, the node builds the expected record from the note.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -26,14 +25,15 @@ pub(crate) const EMPTY_RESULT_BODY: &[u8] = b"null";
 /// The minimum time between two warnings about readers that miss results.
 const WARNING_INTERVAL_MS: u64 = 600_000;
 
-/// Identifies the job of a result that is written to `results.<queue>`, where older client libraries read it.
+/// The job that a result belongs to. Needed to write the result to `results.<queue>`, where older client libraries read
+/// it.
 pub(crate) struct ResultOwner {
     pub id: String,
     pub offset: u64,
     pub keep_ms: u64,
 }
 
-/// Converts `note`, which holds a job's result, into a message for `results.<queue>`.
+/// Converts the record that stores a job's result (`note`) into a message for `results.<queue>`.
 pub(crate) fn convert_to_result_message(note: &mut Record, queue: &str, address: ResultOwner) {
     let is_missing = note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR);
     note.headers
@@ -57,8 +57,8 @@ fn newest_job_with_id(state: &State, queue: &str, id: &str) -> Option<JobView> {
     )
 }
 
-/// Returns the done job `id` if its result is missing from the topic `results.<queue>`, where older client libraries
-/// look for it.
+/// Returns the job `id` if it is done but its result is not in the topic `results.<queue>`. Older client libraries look
+/// for results only there.
 fn job_lacking_result_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let view = newest_job_with_id(state, queue, id)?;
     let (begin_ms, end_ms) = view.lifetime_ms?;
@@ -140,21 +140,22 @@ impl Replica {
     }
 }
 
-/// Supplies synthetic result records to a subscription that follows one key of `results.<queue>`. The key is a job's
-/// id.
+/// Delivers a job's result to a subscription that follows the job's id as a key of `results.<queue>`. The result is
+/// stored elsewhere, so the feed builds a record from it.
 pub(crate) struct ResultFeed {
     replica: Arc<Replica>,
     queue: String,
     id: String,
     listener: Listener,
     signal: Option<WakeupHash>,
-    /// The serial of a job whose result this feed must skip. That is the case if the feed has already sent the result,
-    /// or if the subscription wants only new records and the result existed before it began.
+    /// The serial number of a job whose result must not be sent. Either the feed has already sent that result, or the
+    /// result is older than a subscription that wants only new records.
     passed: Option<u64>,
 }
 
 impl ResultFeed {
-    /// Creates a feed for the job `id`. Returns `None` unless `topic` has the form `results.<queue>`.
+    /// Creates a feed that delivers the result of the job `id`. Returns `None` unless `topic` has the form
+    /// `results.<queue>`.
     pub(crate) fn new(replica: &Arc<Replica>, topic: &str, id: &str, wants_stored: bool) -> Option<Self> {
         let queue = topic.strip_prefix(RESULTS_PREFIX)?.to_owned();
         let mut feed = Self {

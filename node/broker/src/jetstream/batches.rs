@@ -14,11 +14,11 @@ use super::{
 
 /// A batch is dropped when it gets no message for this long.
 const IDLE_BATCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limits of open batches. A batch that exceeds a limit is dropped.
+/// The limits of uncommitted batches. A batch that exceeds a limit is dropped.
 ///
-/// One connection can have up to `MAX_OPEN_BATCHES` batches. The total size of their bodies is limited to `MAX_BYTES`
-/// or the maximum message size, whichever is larger. With subjects and headers, the limit is [`MAX_HEADER_BYTES`]
-/// higher. `MAX_TOTAL_BYTES` applies to all connections together.
+/// One connection can have up to `MAX_OPEN_BATCHES` batches. Together, their bodies can take `MAX_BYTES`, or the
+/// maximum message size if that is larger. With subjects and headers, they can take [`MAX_HEADER_BYTES`] more.
+/// `MAX_TOTAL_BYTES` applies to all connections together.
 const MAX_OPEN_BATCHES: usize = 50;
 const MAX_BYTES: usize = 4 << 20;
 const MAX_HEADER_BYTES: usize = 1 << 20;

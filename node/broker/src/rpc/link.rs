@@ -229,8 +229,7 @@ impl Link {
         self.requests.strong_count() > 1
     }
 
-    /// Stores the address that the Raft membership lists for the peer. The next attempt to connect includes this
-    /// address among its candidates.
+    /// Stores the peer's address as listed in the Raft membership. The next attempt to connect also tries this address.
     pub(super) fn store_address(&self, member: &Member) {
         let mut stored = self.shared.stored.lock();
         if *stored != *member {

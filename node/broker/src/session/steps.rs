@@ -216,7 +216,7 @@ fn mark_result_missing(child: &mut ChildJob, cause: &str) {
 }
 
 /// Copies the id, the name and the result or error from `job` into `child`. `job.state` can differ from `child.state`
-/// if the child was retried after its join had completed.
+/// if the child was retried after its parent had finished waiting for it.
 fn fill_child_from_job(child: &mut ChildJob, job: JobRecord) {
     (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
     if child.state == JobStatus::Dead && job.state != JobStatus::Dead && job.error.is_none() {

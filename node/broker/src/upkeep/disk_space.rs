@@ -1,9 +1,11 @@
-//! Reserves enough disk space so that cleaning can always free a full disk.
+//! Reserves the disk space that log cleaning needs, so that it can always free a full disk.
 //!
-//! Cleaning must copy the live records of a file before it can delete the file. One such copy is called a *step*. Each
-//! node reserves the space for the largest step, assuming that all records are live. A node that cannot reserve this
-//! space refuses messages. On a small disk, the leader keeps the steps small by writing seals. A seal is a log entry
-//! that ends the current log file and index segment early.
+//! Before cleaning can delete a file, it must copy the records that are still needed. One such copy is called a *step*.
+//! Each node reserves space for the largest possible step, in which every record is copied. A node that cannot reserve
+//! this space refuses messages.
+//!
+//! On a small disk, the leader keeps steps small by writing *seals*: log entries that end the current log file and
+//! index segment early.
 
 pub(crate) mod forecast;
 pub(crate) mod members;
@@ -42,7 +44,7 @@ const MAX_COUNTED_DELAY_TOPICS: usize = 1_024;
 const MAX_DRAIN_RESERVE_BYTES: u64 = 1 << 30;
 /// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
-/// How often the reserve is adjusted while disk space is scarce and the log grows.
+/// How often the node adjusts its reserve of disk space, while space is scarce and the log is growing.
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
 const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
@@ -124,9 +126,9 @@ fn reserve_for_work(replica: &Replica) -> u64 {
     // Reserve space for a large snapshot even before the first job arrives, because the disk could be full by then. A
     // small snapshot needs no extra space, because it fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
-    // If the message size limit is above the default, enlarge the reserve by five times the difference. A follower with
-    // a full disk refuses any append that is larger than a quarter of its reserve, and the largest message must still
-    // fit.
+    // Make sure that the largest message can be appended on a full disk, where a follower refuses any append above a
+    // quarter of its reserve. So if the message size limit is above the default, add five times the difference to the
+    // reserve.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
         log.reserve_extra(for_appends + consuming_bytes);
@@ -152,8 +154,8 @@ impl DiskSpace {
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
         let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
         let capacity_bytes = scarce.map(|report| report.capacity_bytes).min()?;
-        // Make the file size limit at least 1/256 of the log's size. Otherwise one member's tiny disk could cause a
-        // large log to be split into countless files.
+        // Keep the file size limit at 1/256 of the log's size or more. Otherwise a single member with a tiny disk could
+        // split a large log into countless files.
         let step = (capacity_bytes / 32).max(own.log_bytes / 256);
         Some(step.clamp(self.min_cleaning_step_bytes(), 2 * self.log.reserve_bytes()))
     }
@@ -181,15 +183,14 @@ async fn seal_file_if_full(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // Older log formats have no `Seal` entry, so start a new log file without ending the index segment. Small files
-        // still help, because cleaning deletes only whole files. The smaller the files, the more of a cleaned segment's
-        // entries leave the disk.
+        // Older log formats have no `Seal` entry, which would end the index segment too. So only start a new log file.
+        // That still frees space sooner, because log cleaning can delete only whole files.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
         space.note_seal();
-        // Do not wait for the commit, because this task must keep adjusting the reserve. If this seal is lost, a later
-        // seal ends the log file instead.
+        // Propose an entry that ends the current log file. Do not wait for its commit, because this task must keep
+        // adjusting the disk reserve. If the entry is lost, a later one ends the file.
         drop(replica.raft.propose(Upkeep::Seal.into(), term).await);
     }
 }
@@ -232,9 +233,8 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // While the disk is full, never lower the estimated snapshot size. When cleaning deletes the start of the log,
-        // it writes a snapshot of an earlier state. If a queue is draining, that earlier state is larger than the
-        // present state.
+        // While the disk is full, never lower the estimated snapshot size. To free space, log cleaning must write a
+        // snapshot of an earlier state. If a queue is draining, that snapshot is larger than one of the present state.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

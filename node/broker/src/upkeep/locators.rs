@@ -18,27 +18,28 @@ use crate::{platform::runtime, replica::Replica};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
-/// Maximum number of locators for the growing index segment. When the segment is sealed, a single locator replaces them.
+/// Maximum number of locators (files of record positions) for the index segment that is still growing. When the segment
+/// is complete, a single locator replaces them.
 const MAX_LOCATORS_PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the task pauses after each step of writing a locator. The pause is the step's duration multiplied by
-/// this factor. If readers need a missing locator, the factor is `PAUSE_FACTOR_WHEN_NEEDED` instead.
+/// On a busy node, the task pauses after each step of writing a locator (a file of record positions), for this many
+/// times the step's duration. If readers need a missing locator, `PAUSE_FACTOR_WHEN_NEEDED` applies instead.
 const PAUSE_PER_WORK: u32 = 100;
 const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 
-/// Writes the missing locators. Runs forever.
+/// Writes the missing locators, the files that give each record's position in the log. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
     let mut pace = LoadMeter::new(&replica);
-    // The locators that could not be written, each identified by its first log index. They are retried after all other
-    // locators.
+    // The locators (index files) that could not be written, each identified by its first log index. They are retried
+    // only when no other locator is left to write.
     let mut failed = BTreeSet::new();
     loop {
-        // `released_bytes` is the size of the locators that were deleted to free space. Write new locators only if
-        // plenty of space would remain after using twice that size. Otherwise the same files would be written and
-        // deleted again and again.
+        // `released_bytes` is the size of the locator files that were deleted to free space. Write new ones only if
+        // twice that size would still leave plenty of space. Otherwise the same files would be written and deleted
+        // again and again.
         let done = if !has_room(&replica, 2 * released_bytes) {
             replica.await_period(PERIOD).await;
             release_if_scarce(&replica)
@@ -71,7 +72,8 @@ fn has_room(replica: &Replica, bytes: u64) -> bool {
     space.log.has_disk_space() && !space.is_scarce(space.report().room_bytes().saturating_sub(bytes))
 }
 
-/// Deletes all locators if disk space is scarce, so that messages can use the space. Returns the freed bytes.
+/// If disk space is scarce, deletes all locators (files of record positions, which can be rebuilt) to make room for
+/// messages. Returns the freed bytes.
 async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     let (index, bytes) = (replica.index.clone(), replica.index.locators.file_bytes());
     if bytes == 0 || has_room(replica, 0) {
@@ -82,15 +84,15 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Returns the range of log entries that the next locator should cover. Prefers the newest sealed segment that lacks
-/// its own locator. Otherwise returns the entries of the growing segment that no locator covers yet.
+/// Returns the range of log entries that the next locator (a file of record positions) should cover. That is the newest
+/// complete index segment without its own locator. If there is none, it is the part of the growing segment that no
+/// locator covers yet.
 fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
-    // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each
-    // topic has more than `DENSE_BYTES` in a segment. A locator omits every topic above that size, so the locator would
-    // be almost empty.
+    // Write no locator while the state is incomplete. Also write none if only a few topics share the log: a locator
+    // omits topics with more than `DENSE_BYTES` in a segment, so it would be almost empty.
     if !state.is_readable() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }
@@ -159,7 +161,8 @@ impl LoadMeter {
         self.is_busy
     }
 
-    /// Pauses after a step whose duration was `work`. The pause ends early when the node is no longer busy.
+    /// Pauses in proportion to `work`, the duration of the last step. The pause ends early when the node is no longer
+    /// busy.
     async fn pause(&mut self, replica: &Replica, work: Duration) {
         let is_missed = replica.index.locators.is_missed.swap(false, Relaxed);
         let until = Instant::now()

@@ -1,6 +1,8 @@
-//! Finds out which messages of a consumer are unacknowledged. The API reports only how many there are. So this module
-//! reads a snapshot of the stream, which begins with the consumers' states from `nats-server` 2.15 on. That does not
-//! work for a NATS cluster, whose snapshots omit the unacknowledged messages.
+//! Finds out which messages of a NATS consumer are unacknowledged.
+//!
+//! The NATS API reports only how many there are, so this module reads a snapshot of the stream. From `nats-server` 2.15
+//! on, the snapshot begins with the consumers' states. This works only for a single server: a NATS cluster's snapshots
+//! omit the unacknowledged messages.
 //!
 //! A snapshot is an archive (`server/archive` of `nats-server`), compressed as an S2 stream (`klauspost/compress`).
 

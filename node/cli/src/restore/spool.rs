@@ -1,8 +1,8 @@
-//! Keeps the records that a restore may need in a temporary file, because a backup is read only once and may not fit into
-//! memory.
+//! Buffers, in a temporary file, the records that a restore might need. A backup is read only once, and can be too
+//! large for memory.
 //!
-//! The file consists of *blocks*: a few records of one topic from one log entry. Which records are live is known only after
-//! the whole backup is read. Each block with a live record is then added to an index.
+//! The file consists of *blocks*: a few records of one topic from one log entry. Only after the whole backup is read is
+//! it known which records still exist. The blocks that hold those records are then indexed.
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Address, State};
 
-/// The size limit of a block. Blocks of notes and delayed messages use `SMALL_BLOCK_BYTES` instead, because these
-/// records are read out of order.
+/// The size limit of a block. Delayed messages and the records of the jobs' notes topic are read out of order, so their
+/// blocks use `SMALL_BLOCK_BYTES` instead.
 const BLOCK_BYTES: usize = 64 << 10;
 const SMALL_BLOCK_BYTES: usize = 1 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -113,8 +113,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Reads a block, and returns `(live records, position of the next block)`. Leaves out the records that cleaning has
-    /// copied to a later entry.
+    /// Reads a block, and returns `(records that are still stored, position of the next block)`. Leaves out a record if
+    /// log cleaning has put a newer copy of it into a later log entry.
     fn read(&self, position: u64, state: &State) -> anyhow::Result<(Vec<Copied>, u64)> {
         let (file, mut head, start) = (self.file.get_ref(), [0; HEAD_BYTES], position + HEAD_BYTES as u64);
         file.read_exact_at(&mut head, position)?;

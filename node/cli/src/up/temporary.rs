@@ -41,8 +41,9 @@ const POLL: Duration = Duration::from_millis(20);
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
-/// Returns the parent's process id and, under `npx`, the grandparent's id as a `PPid:` line. The command ends when
-/// either changes. Under `npx` the parent alone is not enough, because it is a shell that outlives `npx`.
+/// Returns the parent's process id and, under `npx`, the grandparent's id as a `PPid:` line. The caller watches both to
+/// notice that the program that started it has exited. Under `npx` the parent is a shell that outlives `npx`, so only
+/// the grandparent's id changes.
 fn parent_ids() -> (u32, Option<String>) {
     let next = || {
         let status = fs::read_to_string(format!("/proc/{}/status", parent_id())).ok()?;
@@ -53,7 +54,8 @@ fn parent_ids() -> (u32, Option<String>) {
     (parent_id(), is_below_npx.then(next).flatten())
 }
 
-/// Starts the keeper, and tells it to stop when a signal arrives or this command's parent process exits.
+/// Starts the keeper, a second process that runs the cluster. Tells it to stop when a signal arrives or this command's
+/// parent process exits.
 pub(super) async fn run() -> anyhow::Result<ExitCode> {
     let (parents, mut end) = (
         parent_ids(),
@@ -208,7 +210,8 @@ async fn discard(folder: &Path) {
     }
 }
 
-/// Discards this user's temporary clusters whose keepers were killed.
+/// Discards this user's temporary clusters that are left over because the process that ran them (the keeper) was
+/// killed.
 async fn discard_abandoned() {
     for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
         let path = entry.path();

@@ -1,4 +1,5 @@
-//! Tests what gateways need for an application's users: news, shared markers, removals, erasure and the relay.
+//! Tests the features that gateways need to serve an application's users: the news feed, shared markers, removing a
+//! user, erasing a user's data, and relaying messages.
 
 use std::time::Duration;
 

@@ -35,10 +35,9 @@ use crate::{
 pub(super) enum Disconnect {
     /// The connection failed, so the task connects to the next node.
     Lost(ConnectionError),
-    /// The current node does not receive the newest records. The task switches to the more up-to-date node with this
-    /// index.
+    /// The current node is lagging. The task switches to a more up-to-date node, whose index is the second field.
     Behind(Reason, usize),
-    /// The position has changed after a restart, so the task connects to the same node again.
+    /// The topic's offsets have restarted, which changed the position. The task connects to the same node again.
     Moved,
     /// The subscription was dropped, so the task ends.
     Dropped,
@@ -65,17 +64,18 @@ pub(super) struct SubscriptionTask {
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) origin: Origin,
-    /// The origin that was known at the last `SUBSCRIBE`, if the node supports `ORIGIN`. The client sends `ORIGIN`
-    /// again after each `SUBSCRIBE` and compares the answer with this value. This detects a topic that was recreated
-    /// just before the node started the subscription.
+    /// The topic's identity (its origin) as known before the last `SUBSCRIBE`. The client asks for it again with
+    /// `ORIGIN` after each `SUBSCRIBE`, to detect a topic that was recreated in between. `None` if the node does not
+    /// support `ORIGIN`.
     pub(super) unconfirmed: Option<Origin>,
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<ReorderBuffer>,
     pub(super) is_table: bool,
     /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
     pub(super) deletions: Option<DeletionLines>,
-    /// The highest end offset that any node has reported for the table, or 0 before the first report. `None` once the
-    /// table is complete, or if this is not a table subscription.
+    /// A table subscription first delivers the current value of each key. This is the offset at which that phase ends:
+    /// the highest end that any node has reported, or 0 before the first report. `None` after that phase, and for other
+    /// subscriptions.
     pub(super) table_end: Option<u64>,
     pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
     pub(super) meter: Option<Arc<dyn Meter>>,
@@ -205,10 +205,11 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Stores the table's end offset that a node reports. Fails if a previous node reported a higher end.
+    /// Stores the offset up to which a node will send the table (the current value of each key). Fails if a previous
+    /// node reported a higher offset.
     ///
-    /// The previous node omitted every value that a newer record replaces, up to its own end. With a lower end, the
-    /// table would count as complete before those newer records arrive, so their keys would be missing.
+    /// That previous node skipped each value that is replaced before its own, higher offset. If the table ended
+    /// earlier, it would lack those keys: their old values were skipped, and their new ones would not have arrived.
     fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
             Some(known) if end < known => Err(ConnectionError::Unexpected(format!(
@@ -250,8 +251,8 @@ impl SubscriptionTask {
         let key = keys.as_ref().map(Keys::as_str);
         let mut wire = Box::pin(self.connect(&client, &node)).await?;
         let (mut connected, is_shared) = (false, wire.is_shared);
-        // For a pattern: the range of Lamport times that retention deleted. Set only while the task waits for the
-        // answer to the `SUBSCRIBE` with `--kept`.
+        // For a pattern subscription: the range of Lamport times whose records retention has deleted. After such a
+        // deletion the task subscribes again with `--kept`, and this is set only until the answer arrives.
         let mut deleted: Option<(u64, u64)> = None;
         loop {
             let next = async {
@@ -317,8 +318,8 @@ impl SubscriptionTask {
                     if let Position::After(after) = self.position
                         && after < start
                     {
-                        // Subscribe again with `--kept`, because topics with their own settings may still have records
-                        // before `start`.
+                        // Retention has deleted the records before `start`, except in topics with their own settings.
+                        // Subscribe again with `--kept` to get those that remain.
                         deleted = Some((after, start));
                         self.subscribe(&mut wire, true)?;
                     } else {

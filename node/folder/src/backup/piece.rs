@@ -21,7 +21,7 @@ use super::BackupError;
 
 const MAGIC: &[u8; 8] = b"WIBERLOG";
 const HEADER_BYTES: usize = 44;
-/// A node stops adding entries to a piece once the piece has reached this size.
+/// A continuous backup is sent in pieces. A node stops adding entries to a piece once it has reached this size.
 pub const FULL_PIECE_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ pub(crate) enum Answer {
     Disconnected,
 }
 
-/// How a read contradicts the earlier answers.
+/// The ways in which a read can contradict the cluster's earlier answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// The read lacks a message that was acknowledged.

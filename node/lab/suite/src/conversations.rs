@@ -1,5 +1,5 @@
-//! Measures the row `conversations`: the cost of reading the last messages of one conversation among many from a
-//! restarted node.
+//! Measures the benchmark `conversations`: what it costs a restarted node to read the last messages of one conversation
+//! among many.
 //!
 //! The suite publishes to the conversations in rotation, so each conversation's messages are spread over the whole log.
 #![expect(

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::JobStatus;
 
-/// Maximum number of steps of one job. Each wait and each join counts as one.
+/// Maximum number of steps of one job. Each wait for a signal or for child jobs counts as a step.
 pub const MAX_STEPS: usize = 1_000;
 /// Maximum number of early signals that one job stores. A signal is early if it arrives before the job waits for it.
 pub const MAX_EARLY_SIGNALS: usize = 100;
@@ -15,12 +15,12 @@ pub const MAX_SIGNAL_BYTES: usize = 256 << 10;
 pub const MAX_STEP_BYTES: u64 = 64 << 20;
 /// Maximum timeout of a wait: ten years.
 pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
-/// Maximum number of children of one join.
+/// Maximum number of child jobs that a parent can start in one call.
 pub const MAX_CHILDREN: u64 = 1_000_000;
 /// A job has at most this many levels of children below it.
 pub const MAX_LEVELS: u8 = 8;
-/// Maximum number of sleeping jobs. This limit, `MAX_OPEN_STEPS` and `MAX_OPEN_CHILDREN` apply to the whole cluster.
-/// The last two count only the steps and children of unfinished and dead jobs.
+/// Maximum number of sleeping jobs in the whole cluster. `MAX_OPEN_STEPS` and `MAX_OPEN_CHILDREN` are also
+/// cluster-wide, and count only the steps and children of jobs that are unfinished or dead.
 pub const MAX_SLEEPERS: u64 = 2_000_000;
 pub const MAX_OPEN_STEPS: u64 = 20_000_000;
 pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
@@ -36,7 +36,7 @@ pub enum StepKind {
     /// A function whose value is stored.
     #[default]
     Step,
-    /// A wait for the signal of the same name.
+    /// The step waits for a signal that has the step's name.
     Wait,
     Join,
 }
@@ -51,9 +51,9 @@ pub enum StepState {
     Done,
     /// A wait has ended without a signal.
     TimedOut,
-    /// The handler has begun this wait or join, and has not got past it.
+    /// The handler has begun to wait for the signal or the child jobs, and has not continued past that point.
     Open,
-    /// The signal has come, and the handler has not reached its wait yet.
+    /// The signal has arrived before the handler began to wait for it.
     Early,
 }
 
@@ -66,8 +66,8 @@ pub struct JobStep {
     pub kind: StepKind,
     pub state: StepState,
     pub started_ms: i64,
-    /// When the step ended. A join ends with its last child, and a wait with its signal or timeout, even if the job
-    /// then still waits for a worker.
+    /// When the step ended. A wait for child jobs ends when the last child ends. A wait for a signal ends when the
+    /// signal arrives or the wait times out. Any later wait for a free worker is not included.
     pub ended_ms: Option<i64>,
     /// The step's value or the signal's data, if it is text. A job's details list its steps without their values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,7 +91,7 @@ pub struct StepPage {
     pub next: Option<u64>,
 }
 
-/// The counts of the child jobs of one join. `open` counts those that have not ended.
+/// The counts of the child jobs that a parent started in one call. `open` counts those that have not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -106,8 +106,8 @@ pub struct ChildCounts {
 
 crate::wire! { crate::codec::Compact: struct ChildCounts { total, open, done, dead, cancelled, lost } }
 
-/// One child of a join. If the child was purged, or the user may not read it, only its position and its state are
-/// known.
+/// One of the child jobs that a parent job waits for. If the child was purged, or the user is not allowed to read it,
+/// only its position and its state are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -135,7 +135,7 @@ pub struct ChildJob {
     pub error_cause: Option<String>,
 }
 
-/// Some children of a join, by their positions.
+/// One page of the child jobs that a parent started in one call, ordered by position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -144,8 +144,9 @@ pub struct ChildPage {
     pub children: Vec<ChildJob>,
     /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
     pub next: Option<u64>,
-    /// Whether an earlier retry of the parent still applies to this join. If so, and the parent fails with an error
-    /// that names this join, the parent does not become dead: the cluster runs the join's failed children again.
+    /// Whether an earlier retry of the parent job has yet to be applied to these children. If so, and the parent fails
+    /// with an error that names this set of children, the cluster runs the failed children again instead of making the
+    /// parent dead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry_due: bool,
 }
@@ -176,7 +177,8 @@ pub struct JobProgress {
 /// `Eq` is sound despite the float field, because a fraction of `NaN` is refused.
 impl Eq for JobProgress {}
 
-/// The answer to a step, a wait, a piece of a join or a report of progress.
+/// The answer when a handler stores a step, waits for a signal, sends a part of its list of child jobs, or reports
+/// progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -191,8 +193,8 @@ pub enum Stepped {
     Sleeping,
     /// The progress was not stored, because the previous report is less than a second old.
     TooSoon,
-    /// The job is about to sleep, but keeps its receipt until its handler has ended. Only a request with `--stay` gets
-    /// this answer.
+    /// The job will go to sleep once its handler has ended. Until then, its receipt stays valid. Only a request with
+    /// `--stay` gets this answer.
     Leaving,
 }
 
@@ -201,7 +203,7 @@ crate::wire! { crate::codec::Compact: enum Stepped [Stored, Known, Sleeping, Too
 /// Names the job whose steps or children a request reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepsOf {
-    /// The job of a delivery. The request is refused if the receipt has expired.
+    /// The job that was delivered with this receipt. The request is refused if the receipt has expired.
     Receipt(String),
     Job(super::JobRef),
 }
@@ -214,7 +216,7 @@ pub struct ChildQuery {
     pub state: Option<JobStatus>,
     /// The first position.
     pub from: u64,
-    /// From 1 to 1,000, which is also the default.
+    /// Maximum number of children to return, from 1 to 1,000. The default is 1,000.
     pub limit: Option<u64>,
 }
 

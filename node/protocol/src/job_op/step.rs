@@ -1,7 +1,8 @@
 //! The log records for steps, signals and child jobs.
 //!
-//! Each is a record of the hidden notes topic, whose body is the step's value or the signal's data. The messages of a
-//! step and the children of a join follow that record as an atomic batch.
+//! They are stored in the hidden topic for data about jobs (the notes topic). A record's body is the step's value or
+//! the signal's data. Messages that the step publishes, and child jobs that it starts, follow the record as an atomic
+//! batch.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::{
 
 const MILLION: f64 = 1e6;
 
-/// A step request from a running handler. The request either extends the job's deadline or puts the job to sleep.
+/// A running handler's request to store a step. As a result, either the job's deadline is extended or the job goes to
+/// sleep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepOp {
     pub queue: Arc<str>,
@@ -25,11 +27,11 @@ pub struct StepOp {
     pub name: String,
     pub action: StepAction,
     pub progress: Option<Reported>,
-    /// The fingerprints of the first children of a [`Piece`]. For children that the join has already stored, the worker
-    /// sends only these fingerprints, not the whole jobs.
+    /// Fingerprints that stand in for the first children of a [`Piece`]. The cluster has already stored these children,
+    /// so the worker does not send the whole jobs again.
     pub known: Vec<u32>,
-    /// If true, the job stays with its worker for now, even if the step would put it to sleep. The flag is ignored
-    /// unless the job holds a unique name or a key. It needs log format 6.
+    /// If true, the job stays with its worker for now, even if the step would put it to sleep. Applies only to a job
+    /// that holds a unique name or a key. Needs log format 6.
     pub stays: bool,
 }
 
@@ -52,10 +54,10 @@ pub enum StepAction {
     },
 }
 
-/// A part of the list of a join's children.
+/// One part of a parent job's list of child jobs. A long list is sent in several parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// The position of the piece's first child.
+    /// The position of this part's first child in the whole list.
     pub from: u64,
     pub has_more: bool,
     /// If true, the parent does not wait for its children, and the children continue after the parent has ended.

@@ -25,7 +25,7 @@ const FLAG_GROUP_OP: u8 = 16;
 const FLAG_EXTRAS: u8 = 32;
 /// The flag of a record with a [`Sender`] of its own.
 const FLAG_SENDER: u8 = 64;
-/// The flag of a record that has the sender of the record before it.
+/// The flag of a record whose sender is the same as the previous record's.
 const FLAG_SAME_SENDER: u8 = 128;
 
 /// The topic and node names of a batch, each listed once, in the order of their first use.

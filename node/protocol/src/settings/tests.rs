@@ -1,4 +1,4 @@
-//! Tests of the tables, and of the forms that follow from them.
+//! Tests the tables that describe the settings, and the encodings that are derived from them.
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
@@ -101,7 +101,7 @@ fn an_unknown_tag_or_word_is_an_error() {
     assert_eq!(read(&[1, 3, 99]), Err(DecodeError::unknown("order", 99_u8)));
 }
 
-/// These bytes are in logs, so they must never change.
+/// These bytes are stored in existing Raft logs, so the encoding must never change.
 #[test]
 fn a_change_of_a_group_has_tags_only_from_format_4_on() {
     let mut changes = GroupChanges::default();
@@ -116,7 +116,7 @@ fn a_change_of_a_group_has_tags_only_from_format_4_on() {
     assert_eq!(op.log_format(), 3);
 }
 
-/// Nodes of all versions recognise a retry by these bytes.
+/// Nodes recognise a retried change by its bytes, so all versions must encode it the same way.
 #[test]
 fn a_change_of_a_topic_has_the_bytes_of_log_format_2() {
     let settings = vec![

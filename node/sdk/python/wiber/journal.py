@@ -1,4 +1,6 @@
-"""Reads and writes the steps of one delivery. Each request uses the lease's newest receipt."""
+"""Reads and writes a job's steps while its handler runs. The job can be delivered again meanwhile, so each request
+uses the newest delivery's receipt.
+"""
 
 from __future__ import annotations
 
@@ -125,8 +127,8 @@ class Journal:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write_staying(self, write: Write) -> str:
-        """Writes a wait or a join with `--stay`. With this option, a job with a unique name or a key goes to sleep
-        only after its handler has ended.
+        """Sends a wait for a signal or for child jobs, with `--stay`. A job with a unique name or a key then goes
+        to sleep only after its handler has ended.
 
         If the job slept at once, a cancellation could free the name and the key while the handler's `finally`
         blocks are still running.
@@ -152,8 +154,8 @@ class Journal:
         options |= {"type": content_type, **_progress_options(write.progress), "with": len(write.messages) or None}
         rest = joined(body + b"\n", [message.encode(message.id) for message in write.messages])
         if write.may_sleep:
-            # Stop accepting new receipts. The job can wake up and be redelivered before this request is answered. The
-            # new delivery must then start a new run instead of joining this run.
+            # This request can put the job to sleep, and the job can be woken and delivered again before the answer
+            # arrives. That delivery must start a new run of the handler, so stop this run from adopting its receipt.
             lease.takes_receipts = False
         try:
             answer: str = await self._ask(
@@ -216,8 +218,8 @@ class Journal:
         raise self._end(JobLost("the job is no longer this worker's, and may run elsewhere"))
 
     async def _has_slept(self, receipt: str) -> bool:
-        """Returns whether the receipt expired because the job is already asleep. That happens if an earlier copy of
-        the request took effect but its answer was lost.
+        """Returns whether the receipt expired because this very request has already put the job to sleep. That
+        happens if an earlier copy of the request took effect but its answer was lost.
         """
         try:
             answer = await self._cluster.ask(line("RECEIPT", self._job.topic, GROUP, receipt=receipt), reads=True)

@@ -168,8 +168,8 @@ class Queue(Steering):
     def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
         messages, handles = list(map(copy.copy, messages)), []
         for message in messages:
-            # Use a random id instead of `new_id`. This message is not stored until the step commits, and an id from
-            # `new_id` expires if the cluster has stored newer ids long before then.
+            # Use a random id, because an id from `new_id` could expire before the step commits and stores this message.
+            # Those ids are numbered, and once the cluster has forgotten one, it refuses all lower numbers.
             message.id = message.id or os.urandom(12).hex()
             handles.append(handle := self._ahead(message, message.id, span))
             handle._step, handle._is_ahead = step, False

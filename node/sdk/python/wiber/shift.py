@@ -97,8 +97,8 @@ class Shift:
             self.stop(self.worker.grace)
 
     def limits_of(self, job: Job) -> Limits:
-        # Before log format 5, a job's result is an extra message in the batch that finishes the job. Reserve one slot
-        # of the batch for the result.
+        # Before log format 5, a job's result is an extra message in the batch that finishes the job. Leave room for
+        # that message.
         has_result = self.cluster.is_older and RESULT_TTL in job.headers
         return Limits(MAX_BATCH - 1, self._limits.message_bytes) if has_result else self._limits
 
@@ -138,16 +138,17 @@ class Shift:
             return {}
 
     async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped, but only if its job blocks other jobs through a key or a
-        unique name. Reporting the job's outcome would release the key or name, and the next job would then run
-        while this handler is still running.
+        """Waits for a handler that cannot be stopped, if its job holds a key or a unique name. Reporting the job's
+        outcome earlier would release that key or name, and the next job would start while this handler still
+        runs.
         """
         if not await excludes_others(self.cluster, lease.job):
             return
         text = "%s cannot be stopped, and keeps its key or unique name while it runs; --processes would kill it"
         log.error(text, lease.job._title)
         self._stuck.add(lease)
-        # Rejoin the queue: the new membership does not count the stuck job, so the next job gets its slot.
+        # Rejoin the queue, so that the stuck job no longer counts towards this worker's concurrency limit and another
+        # job can be delivered.
         self._must_rejoin = True
         if len(self._stuck) > _MAX_STUCK:
             self.fail(f"more than {_MAX_STUCK} of its handlers cannot be stopped")
@@ -205,10 +206,11 @@ class Shift:
                 await asyncio.sleep(_PING_SECONDS)
 
     async def _schedule(self) -> None:
-        """Creates or replaces the worker's schedules, once per cluster and log format.
+        """Sets the worker's schedules.
 
-        Later calls only recreate missing schedules. They leave existing schedules alone, so that they do not
-        undo changes by a newer worker.
+        The first call creates or replaces them all, and so does the first call after the cluster or its log
+        format has changed. Other calls only recreate missing schedules, so that they do not undo a newer
+        worker's changes.
         """
         cluster, worker = self.cluster, self.worker
         schedules = Schedules(cluster, self.name, worker.queue._declaration)

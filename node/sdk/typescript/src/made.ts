@@ -36,8 +36,8 @@ export interface MadeJobOptions {
    */
   signals?: Record<string, unknown>;
   /**
-   * The outcomes of each join, by name: a list with one result or error per child. A join without an entry throws
-   * `Sleeping`.
+   * The outcomes of the child jobs, by the name of the call that waits for them: one result or error per child. A
+   * call whose name is missing here throws `Sleeping`.
    */
   children?: Record<string, readonly unknown[]>;
 }

@@ -48,8 +48,9 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
   #next: number | undefined;
   #first: object;
   /**
-   * Detects that a restore or a recreated topic has invalidated the position. It contains the cluster's id, the log
-   * index that created the topic, the last log index where the topic was seen to exist, and the latest time seen.
+   * Identifies the topic that the subscription's position refers to, in order to detect a restored cluster or a
+   * recreated topic. `created` is the log index that created the topic, `seenIndex` the last log index at which the
+   * topic was seen to exist, and `seenTime` the latest time seen.
    */
   #origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
   #connection: Connection | undefined;

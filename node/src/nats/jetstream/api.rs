@@ -48,8 +48,8 @@ pub(super) struct ApiCall {
     /// Whether the client asks for a higher API level than Wiber has.
     pub needs_newer: bool,
     memory: Option<OwnedSemaphorePermit>,
-    /// Dropping the call drops this sender, which wakes the messages that are waiting for the call. See
-    /// [`Self::watch_routing`].
+    /// Signals the end of this call: the sender is dropped with the call, which wakes the messages that wait for it.
+    /// See [`Self::watch_routing`].
     routing: Option<oneshot::Sender<()>>,
 }
 
@@ -91,8 +91,8 @@ impl ApiCall {
         self.memory = session.input_budget().reserve_for_publishes(bytes).await;
     }
 
-    /// If the call can change which stream stores a subject, returns a receiver that completes when the call is
-    /// dropped.
+    /// Lets the caller wait for this call to end, if the call can change which stream stores a subject. The returned
+    /// receiver completes when the call is dropped.
     pub(super) fn watch_routing(&mut self) -> Option<oneshot::Receiver<()>> {
         let rest = self.name.strip_prefix("STREAM.")?;
         let changes_routes = ["CREATE.", "UPDATE.", "DELETE."]
@@ -103,8 +103,9 @@ impl ApiCall {
         Some(answered)
     }
 
-    /// Handles the call if it is a pull that can start or be refused at this `stage`. Returns false if the call is not
-    /// a pull, if this node does not know the consumer, or if the pull must wait for a later stage.
+    /// Starts or refuses the call if it is a pull (a request for a consumer's next messages). Returns false, and does
+    /// nothing, if the call is not a pull, if this node does not know the consumer, or if the pull cannot be decided at
+    /// this `stage`.
     pub(super) fn try_handle_pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
@@ -127,10 +128,10 @@ impl ApiCall {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // Decide whether the pull can start at this stage. If a `no_wait` pull ends empty, the client concludes
-            // that there are no more messages. That is reliable only once this node has caught up with the leader. If
-            // the consumer has unread messages, the pull can start earlier, because committing their delivery confirms
-            // that the node has caught up.
+            // A `no_wait` pull that ends empty tells the client that there are no more messages. That answer is
+            // reliable only once this node has caught up with the leader, so such a pull must wait until then. It can
+            // start earlier if the consumer has unread messages: committing their delivery proves that the node has
+            // caught up.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),

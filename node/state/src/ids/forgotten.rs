@@ -59,7 +59,7 @@ impl ForgottenIds {
             .is_some_and(|entry| number <= entry.number)
     }
 
-    /// Records that the id of `producer`'s message `number` has been forgotten.
+    /// Notes that the node no longer remembers the id of message `number` from `producer`.
     pub(crate) fn record_forgotten(&mut self, producer: Producer, number: u64) {
         let known = self.producers.get_mut(&producer);
         if let Some(entry) = known {

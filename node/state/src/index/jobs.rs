@@ -19,7 +19,7 @@ pub enum IndexFileJob {
     /// waiting.
     Cut {
         at: LogId,
-        /// The index of the log entry that decided the cut. See [`crate::UpkeepState::cut_entry`].
+        /// The index of the log entry that ordered this deletion (the cut). See [`crate::UpkeepState::cut_entry`].
         cut_entry: Option<u64>,
         /// The segments that retention deleted before their files were written, oldest first. The snapshot needs their
         /// contents.
@@ -66,7 +66,7 @@ impl Index {
         (self.jobs.len(), self.jobs.front())
     }
 
-    /// Returns the segments that stay in memory until their jobs are done.
+    /// Returns the index segments that stay in memory because a waiting job of the index writer needs them.
     pub fn unsaved_segments(&self) -> impl Iterator<Item = &SealedSegment> {
         self.jobs
             .iter()
@@ -90,8 +90,8 @@ impl Index {
         saves.flat_map(IndexFileJob::segments)
     }
 
-    /// Puts `job` at the front of the queue. At startup, the node uses this to repeat its last cut, in case it stopped
-    /// in the middle of that cut.
+    /// Puts `job` at the front of the queue. A starting node uses this to repeat its last deletion of old index files
+    /// (a cut), which might have been interrupted.
     pub fn push_job_front(&mut self, job: IndexFileJob) {
         self.jobs.push_front(job);
     }

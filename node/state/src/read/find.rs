@@ -35,8 +35,8 @@ impl Topic {
 }
 
 impl State {
-    /// Returns the chunk that contains the stored record at `offset`. A *chunk* holds the copies that cleaning made.
-    /// Returns `None` if the record is still in its original log entry.
+    /// Returns where the record at `offset` was copied to, or `None` if it is still in its original log entry. To free
+    /// old log files, the node copies the records that it still needs into new entries, called *chunks*.
     pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks

@@ -1,7 +1,7 @@
 //! Finds damage in the files of an open log, and repairs it.
 //!
-//! A read that fails marks its segment as *suspect*. [`Log::find_gaps`] then scans this segment, and [`Log::patch`] fills
-//! the gap. The segment stays suspect until a scan finds nothing.
+//! A read that fails marks its segment as *suspect*. [`Log::find_gaps`] then scans this segment for a damaged range,
+//! called a *gap*, and [`Log::patch`] rewrites that range. The segment stays suspect until a scan finds no damage.
 
 use std::{
     io,
@@ -27,7 +27,7 @@ use crate::{
     writer::Writer,
 };
 
-/// The error of a read that has marked its segment as suspect.
+/// The error of a read that has found signs of damage, and has marked its log segment for a check.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 struct SuspectSegment(io::Error);
@@ -78,8 +78,8 @@ impl Log {
                 segment_path(&self.inner.dir, segment.base_index)
             })
         };
-        // Delete the summary, so that the node scans this segment at its next start. A node can repair more kinds of
-        // damage while starting than while running.
+        // Delete the segment's summary file, which forces a scan of the segment at the node's next start. A node can
+        // repair more kinds of damage while starting than while running.
         if let Some(path) = newly_suspect.filter(|_| self.inner.options.unchecked_below.is_some())
             && let Err(error) = summary::remove(&*self.inner.disk, &path)
         {
@@ -147,7 +147,8 @@ impl Log {
         Ok((bytes, next))
     }
 
-    /// Scans the suspect segments, and returns the first gap of each one that is damaged. May block.
+    /// Scans the log segments that are suspected of damage. For each damaged one, returns its first gap. Can block the
+    /// thread.
     pub fn find_gaps(&self) -> io::Result<Vec<Gap>> {
         let (generation, first_index, suspects) = {
             let state = &self.inner.shared.lock().state;
@@ -175,8 +176,9 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // Add the frame positions that the scan found to the sparse index. The scan skips over damage in purged
-                // entries. With these positions, a reader can start after the damage instead of running into it.
+                // Remember the frame positions that the scan found. The file can still have harmless damage, in entries
+                // that are already purged. With these positions, a reader can start after that damage instead of
+                // running into it.
                 known.add_points_of(&scanned);
             }
         }
@@ -208,8 +210,8 @@ impl Log {
             .transpose()
     }
 
-    /// Writes a patch. If the patch was written, sets `is_written` before calling `done`. The patch is not written if
-    /// the log was truncated or purged after the gap was found, or if the disk is full.
+    /// Writes a patch, which repairs a damaged range of a log segment. On success, sets `is_written` before calling
+    /// `done`. Writes nothing if the disk is full, or if the log was truncated or purged after the damage was found.
     pub fn patch(&self, patch: Patch, is_written: Arc<AtomicBool>, done: Done) {
         self.queue_command(done, |_, done| Task::Patch {
             patch: Box::new(patch),

@@ -1,5 +1,5 @@
-//! Raises the version of a log's files. An older program that cannot read the new entries then refuses to open the
-//! folder.
+//! Raises the format version of a log's files, so that an older release, which cannot read the new entries, refuses to
+//! open the folder.
 //!
 //! The version is stored in the file `start`. Storing it only in segments would not work: a truncation can delete the
 //! newest segments, and a full disk has no space for a new segment.
@@ -37,7 +37,8 @@ impl Log {
 impl Writer {
     pub(crate) fn raise_version(&mut self, version: u32) -> Result<(), Failure> {
         let before = std::mem::replace(&mut self.start_slots.version, version);
-        // Write both slots, so that damage to one slot does not bring the old version back.
+        // The file `start` keeps two copies (slots). Save twice to update both, so that damage to one does not bring
+        // the old version back.
         self.save_start(self.start)?;
         self.save_start(self.start)?;
         // Start a new segment, so that its header has the new version. Skip this if the current segment is empty,

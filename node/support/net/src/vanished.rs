@@ -42,8 +42,8 @@ const PAUSE_TO_READ_RATIO: u32 = 20;
 /// If the socket table has more sockets than this, reading it is expensive. It is then read only if the kernel's
 /// counters show unanswered packets.
 const SHORT_TABLE_SOCKETS: usize = 1_000;
-/// The longest time between two reads of the socket table, even if the table is long and the kernel's counters have not
-/// changed. The counters are not enough, because they miss a packet that could not be sent at all.
+/// The socket table is read at least this often, even if it is long and the kernel's counters have not changed. The
+/// counters alone would miss a packet that could not be sent at all.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `(peer address, local address)` of a socket.
@@ -67,7 +67,7 @@ struct WatchedSocket {
     vanished: CancellationToken,
 }
 
-/// Keeps a connection in a [`ConnectionWatch`] until it is dropped.
+/// Keeps a connection in a [`ConnectionWatch`] until this guard is dropped.
 pub(crate) struct WatchGuard {
     watch: Arc<ConnectionWatch>,
     ends: SocketAddresses,
@@ -138,9 +138,9 @@ impl ConnectionWatch {
     /// Checks the connections at regular intervals. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
-        // `(the kernel's count of timeouts, time)` at the last read of the socket table. Set only if the table was long
-        // and no connection had unanswered packets. While the count stays the same, the loop skips the expensive read,
-        // for up to `MAX_READ_INTERVAL`.
+        // Lets the loop skip an expensive read of the socket table. Holds `(the kernel's count of timeouts, time)` from
+        // the last read, if the table was long and no connection had unanswered packets. Reads are skipped until the
+        // count changes, for at most `MAX_READ_INTERVAL`.
         let mut calm: Option<(u64, Instant)> = None;
         loop {
             if std::mem::take(&mut has_suspects)

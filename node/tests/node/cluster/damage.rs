@@ -155,8 +155,8 @@ fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_sta
     }
 }
 
-/// Giving up committed entries must create a cluster with a new id. If the id stayed the same, a subscriber would wait
-/// at its old offset and skip the new messages that reuse lower offsets.
+/// If committed entries are abandoned, the cluster must get a new id. With the same id, a subscriber would wait at its
+/// old offset and miss the new messages that reuse lower offsets.
 #[test]
 fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     let mut cluster = Cluster::start_with_long_timeouts();

@@ -17,13 +17,14 @@ const SAME_MODEL_TOLERANCE_NS: i64 = MS;
 /// The phase of this node's cluster time.
 #[derive(Clone, Debug)]
 pub(super) enum Phase {
-    /// The node has no clock model, because it has just started or has left its clock model.
+    /// The node cannot compute cluster time, because it has no clock model: it has just started, or has given up its
+    /// model.
     Waiting {
         /// When a majority of wall clocks began to agree, as a monotonic time. It stays `None` as long as peers could
         /// still be relying on this node's old clock model.
         agreed_ns: Option<i64>,
     },
-    /// The node uses a clock model, and peers may rely on it.
+    /// The node computes cluster time from a clock model. Its peers are allowed to rely on that model.
     Steady {
         model: ClockModel,
         /// Why the node should leave its clock model, and since when (monotonic time). `None` if it should keep the
@@ -39,7 +40,7 @@ pub(super) enum Phase {
     },
 }
 
-/// A reason to leave a clock model.
+/// A reason for a node to stop using its clock model, from which it computes cluster time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaveReason {
     /// Cluster time is `by_ns` behind the wall clocks of a majority.
@@ -146,11 +147,11 @@ impl ClockSync {
             .collect()
     }
 
-    /// Chooses the clock model that most peers use. Returns `(ahead_ns, rate_ppb)`: how far the model's cluster time is
-    /// ahead of this node's monotonic clock, and the model's rate.
+    /// Chooses the clock model that most peers use, for this node to adopt. Returns `(ahead_ns, rate_ppb)`: how far the
+    /// model's cluster time is ahead of this node's monotonic clock, and the model's rate.
     ///
-    /// The model qualifies if a majority of voters uses it, or if it is within [`STEP_THRESHOLD_NS`] of the majority's
-    /// wall clocks. Otherwise returns `None`, because this node would soon have to leave the model again.
+    /// Returns `None` if this node would soon have to give the model up again. That is the case if no majority of
+    /// voters uses it, and it is also more than [`STEP_THRESHOLD_NS`] away from the majority's wall clocks.
     fn model_to_adopt(&self, now: &Now) -> Option<(i64, i64)> {
         let steady = self.steady_models(now.mono_ns);
         let wide: Vec<Interval> = steady
@@ -208,9 +209,9 @@ impl ClockSync {
         let leave_reason = self
             .reason_to_leave(&model, wall_lead_ns, now.mono_ns)
             .map(|new| {
-                // A node leaves its model only after the reason has lasted for `LEAVE_DELAY_NS`. Restart that delay
-                // when the reason changes to or from `Ahead`. `Ahead` can last for hours, so without a restart the next
-                // reason would skip the delay.
+                // A node gives up its clock model only if the reason for doing so lasts for `LEAVE_DELAY_NS`. Restart
+                // that timer when the reason changes to or from `Ahead`. `Ahead` can last for hours, so the reason that
+                // follows it would otherwise take effect at once.
                 let before = leave_reason.filter(|(old, _)| old.is_ahead() == new.is_ahead());
                 (new, before.map_or(now.mono_ns, |(_, since_ns)| since_ns))
             });
@@ -253,11 +254,11 @@ impl ClockSync {
         (by_ns > STEP_THRESHOLD_NS).then_some(LeaveReason::Ahead { by_ns })
     }
 
-    /// Returns whether a majority of the voters, this node included, would start a new cluster time from the wall
-    /// clocks. Cluster time can go back only if this is true.
+    /// Returns whether a majority of the voters, counting this node, would restart the cluster time from the wall
+    /// clocks. Only then can cluster time go back.
     ///
-    /// Nodes of older releases never set cluster time back. If they are a majority, this node keeps its clock model.
-    /// Leaving would be pointless, because the node would adopt their cluster time again.
+    /// Nodes of older releases never set cluster time back. If they are a majority, this node keeps its clock model,
+    /// because it would only adopt their cluster time again.
     fn majority_would_restart(&self, now_ns: i64) -> bool {
         self.is_majority(|of| {
             of.is_none_or(|place| {
@@ -267,8 +268,8 @@ impl ClockSync {
         })
     }
 
-    /// Returns whether this node would start a new cluster time from the wall clocks. This is true if the node has no
-    /// cluster time, or if its cluster time has been ahead of the wall clocks for a while.
+    /// Returns whether this node would restart the cluster time from the wall clocks. Only a voter would, and only if
+    /// it has no cluster time, or one that is ahead of the wall clocks.
     pub(super) fn would_start_cluster_time(&self, now_ns: i64) -> bool {
         let has_no_right_time = match &self.phase {
             Phase::Waiting { .. } => true,

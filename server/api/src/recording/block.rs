@@ -1,5 +1,5 @@
-//! A block of a recording: a snapshot and the changes after it. A seek decodes one block, so the block size bounds its
-//! cost.
+//! A block of a recording: a snapshot and the changes after it. Jumping to a point in the recording decodes one block,
+//! so the block size limits the cost of a jump.
 
 use std::{fmt, sync::Arc};
 
@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{invariants::InvariantsReport, live::codec::PageFrame};
 
-/// A block ends when the JSON of its changes has this size. A snapshot with a full trace adds about 300 KB.
+/// A block of the recording is full when the JSON of its changes reaches this size. The block's snapshot is not
+/// counted; with a full trace, it adds about 300 KB.
 const FULL_BLOCK_BYTES: usize = 400_000;
 
 /// One frame in a block.

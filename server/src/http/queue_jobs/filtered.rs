@@ -173,7 +173,7 @@ async fn search(
 /// The jobs to retry or cancel.
 #[derive(Default, PartialEq, JsonSchema)]
 struct Selection {
-    /// Instead of a filter, all jobs.
+    /// Selects all jobs. Use it instead of a filter.
     #[schemars(with = "Option<bool>")]
     all: bool,
     #[schemars(flatten)]
@@ -201,8 +201,8 @@ impl<S: Send + Sync> FromRequest<S> for Selection {
         let (mut head, body) = request.into_parts();
         let QueryOf::<Self>(query) = QueryOf::from_request_parts(&mut head, state).await?;
         let JsonBody::<Self>(body) = JsonBody::from_request(Request::from_parts(head, body), state).await?;
-        // Accept identical filters in both places, because the arguments of a server function appear as both the query
-        // and the body.
+        // The filter can be in the query or in the body. Accept it in both if it is the same, because a server
+        // function's arguments appear in both.
         if query == Self::default() || query == body {
             Ok(body)
         } else if body == Self::default() {
@@ -234,8 +234,8 @@ async fn steer(
         || filter.name.is_some()
         || filter.state.is_some()
         || filter.since_ms.is_some();
-    // Require either a filter or `all`, but not both. The exception is `until_ms`: it is valid both alone and together
-    // with `all`.
+    // The request must have a filter or `all`, but not both. `until_ms` is special: it is enough as a filter on its
+    // own, but can also be combined with `all`.
     if all == selects && (all || filter.until_ms.is_none()) {
         return Err(ApiError::invalid(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,

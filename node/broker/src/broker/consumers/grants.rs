@@ -1,10 +1,10 @@
-//! Requests messages for a replicated NATS consumer. A *grant* is a committed permission for this node to send one
-//! message. Grants that the node does not send are given back.
+//! Requests messages for a replicated NATS consumer. For each message, the cluster commits a *grant*: a permission for
+//! this node to send it. If the node does not send the message, it gives the grant back.
 //!
-//! A grant uses up a delivery attempt as soon as it is committed, but this node sees the grant only when it applies the
-//! request. To limit the attempts at risk, a task has only one open request at a time. If the result is overdue, the
-//! task fetches the grants from the leader and gives them back unsent. It then makes no further request until this node
-//! has caught up.
+//! A committed grant uses up one of the message's delivery attempts at once, but a lagging node sees the grant only
+//! later, when it applies that log entry. So that few attempts can be wasted this way, a task has only one request open
+//! at a time. If the result is overdue, the task fetches the grants from the leader and gives them back. It then waits
+//! until this node has caught up.
 
 mod advance;
 
@@ -63,8 +63,8 @@ struct OpenRequest {
 /// The result of a delivery request: the messages that this node may send.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
-    /// The number of pulls that had arrived when the request was made. Send the messages only to those pulls. Before a
-    /// later pull arrived, another client could already have acknowledged one of the messages.
+    /// The number of pulls that had arrived when the delivery request was made. Only those pulls can get the messages.
+    /// A later pull could otherwise receive a message that another client acknowledged before that pull arrived.
     pub added: u64,
 }
 
@@ -73,15 +73,15 @@ pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<OpenRequest>,
-    /// If the open request is an advance request, the leader that holds it until new messages arrive. `None` for an
-    /// ordinary request, which the leader commits at once.
+    /// The leader that holds the current delivery request, if that request was sent in advance to wait for new
+    /// messages. `None` for an ordinary request, which the leader commits at once.
     advanced_to: Option<Leader>,
-    /// The id of the last request whose grants this node fetched from the leader and gave back. When this node later
-    /// applies that request, it must not give the grants back a second time.
+    /// The id of the last delivery request whose messages were given back before this node applied the request. Keeps
+    /// them from being given back a second time when it does.
     fetched: Option<u64>,
     must_catch_up: bool,
-    /// The granted messages that this node must still give back or acknowledge. The list stays short, because no new
-    /// delivery request is made until it is empty.
+    /// The messages that this node was allowed to send, and must still give back or acknowledge. The list stays short,
+    /// because no new delivery request is made until it is empty.
     unsent: Vec<(u64, Ack)>,
 }
 
@@ -98,13 +98,14 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Returns whether [`Self::finish_outstanding`] has work: grants to give back, or a request whose result is outstanding.
+    /// Returns whether [`Self::finish_outstanding`] has work: unsent messages to give back, or a delivery request whose
+    /// result has not arrived.
     pub(super) fn is_unsettled(&self) -> bool {
         (self.open.is_some() && !self.has_advance_request()) || !self.unsent.is_empty()
     }
 
-    /// Gives back the grants that this node did not send, by committing `unsent`. If there are none, waits for the
-    /// result of the open request instead.
+    /// Completes the previous delivery request. If this node was granted messages that it did not send (`unsent`),
+    /// gives them back to the consumer. Otherwise waits for the request's result.
     pub(super) async fn finish_outstanding(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
@@ -172,8 +173,8 @@ impl<'a> Grants<'a> {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
-    /// Waits until this node applies any request of this task. Returns the result if it is the open request. If it is
-    /// an earlier request, gives that request's grants back.
+    /// Waits until this node applies one of this task's delivery requests. Returns the result if it is the current
+    /// request. The messages granted to an earlier request are given back instead.
     pub(super) async fn receive_any(&mut self) -> Option<Granted> {
         let delivery = self.mailbox.next().await;
         for &(offset, attempts) in &delivery.exhausted {
@@ -194,7 +195,7 @@ impl<'a> Grants<'a> {
         None
     }
 
-    /// Waits until this node applies the open request.
+    /// Waits until this node applies the log entry of the delivery request in progress.
     async fn receive(&mut self) -> Granted {
         loop {
             if let Some(granted) = self.receive_any().await {
@@ -203,7 +204,7 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Waits for the result of the open request. Fails if the request is still open after a while.
+    /// Waits for the result of the delivery request in progress. Fails if there is still no result after a while.
     async fn await_result(&mut self) -> Result<Option<Granted>, DeliveryError> {
         let Some(OpenRequest { receiver, .. }) = self.open else {
             return Ok(None);
@@ -216,9 +217,9 @@ impl<'a> Grants<'a> {
             }
             match replica.fetch_grants_from_leader(receiver).await {
                 Some(grants) => Ok(Some(grants)),
-                // The leader has no grants on record for the request, so catch up with the log. If the request was
-                // committed, catching up applies it and produces the result. If there is still no result, either the
-                // request was lost or a snapshot has replaced its entry.
+                // The leader does not know which messages this request was granted, so catch up with the log instead.
+                // If the request was committed, applying it produces the result. If there is still no result, either
+                // the request was lost or a snapshot has replaced its entry.
                 None => replica.await_read_index().await.map(|()| None),
             }
         };
@@ -238,11 +239,11 @@ impl<'a> Grants<'a> {
         Ok(None)
     }
 
-    /// Returns how long the task waits for this node to apply a committed request.
+    /// Returns how long the task waits for this node to apply a committed delivery request.
     ///
     /// If the consumer limits delivery attempts, the wait is half the acknowledgement timeout. That leaves the other
-    /// half for giving back the grants, so that a message's last attempt does not expire unsent. The wait is at least
-    /// the heartbeat interval and at most the read index timeout.
+    /// half for giving the messages back, so that a message does not lose its last attempt without being sent. The wait
+    /// is at least the heartbeat interval and at most the read index timeout.
     fn apply_timeout(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;

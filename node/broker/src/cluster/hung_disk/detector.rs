@@ -22,7 +22,8 @@ pub(super) struct DiskSample {
     /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space, so the
     /// wait does not count as a hung flush.
     pub is_full: bool,
-    /// Whether the Lamport clock's write of its ceiling to the disk has timed out. If so, the disk counts as hung.
+    /// Whether saving the Lamport clock's upper bound (its ceiling) to disk has timed out. If so, the disk counts as
+    /// hung.
     pub is_ceiling_late: bool,
     pub calls: Vec<Call>,
 }
@@ -38,8 +39,9 @@ pub(super) struct HangDetector {
     probed_at: Option<Duration>,
     /// The disk calls that have not returned yet, each with the time at which it was first seen.
     calls: BTreeMap<u64, Duration>,
-    /// Set when the disk hangs, and cleared when a probe finishes quickly. A completed flush is not proof enough: a
-    /// disk that is always too slow would then return to service after each flush.
+    /// Whether the disk still has to prove that it has recovered. Set when it hangs, and cleared when a test flush (a
+    /// probe) finishes quickly. A slow flush is not enough, or a disk that is always too slow would return to service
+    /// after each flush.
     lacks_proof: bool,
     /// For how long the log has waited for a flush.
     pub stalled: Duration,
@@ -61,8 +63,8 @@ impl HangDetector {
         }
     }
 
-    /// Updates `hangs` and `stalled`. If it returns true, the caller must run a probe and then call
-    /// [`Self::probe_ended`].
+    /// Updates `hangs` and `stalled`. Returns true if the caller must now test the disk with an extra flush (a probe),
+    /// and then call [`Self::probe_ended`].
     pub(super) fn update(&mut self, look: &DiskSample, now: Duration) -> bool {
         if std::mem::replace(&mut self.last_flush, look.last_flush) != look.last_flush {
             self.flushed_at = now;

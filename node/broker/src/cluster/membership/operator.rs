@@ -33,11 +33,11 @@ use crate::{
     timings::Timings,
 };
 
-/// How long a request waits for the new member to be started and to copy the log. The member can still complete its join
+/// How long a request waits for the new member to be started and to copy the log. The member can still finish joining
 /// after that.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
-/// If the new node of a membership change has not asked to join within this time, a request for another change is
-/// allowed to cancel the waiting change.
+/// How long a membership change waits for its new node to ask to join. After that, a request for a different change is
+/// allowed to cancel it.
 const REPLACEABLE_AFTER: Duration = Duration::from_secs(30);
 /// How long a request waits for an obstacle to clear: another change that is not complete, or members that do not
 /// answer.
@@ -56,7 +56,7 @@ pub enum ChangeError {
     /// The change is not possible now. The text says why, and what to do.
     #[error("{0}")]
     Refused(String),
-    /// This node does not lead, or lost leadership before the change was complete.
+    /// This node is not the leader, or lost leadership before the change was complete.
     #[error("this node does not lead")]
     NotLeader,
     /// This node leads, but no majority answers it. Nothing was done.
@@ -64,8 +64,8 @@ pub enum ChangeError {
     NoMajority,
 }
 
-/// The membership change that this leader is carrying out for an operator. It is cleared when its last request ends.
-/// Clones share the value.
+/// The membership change that this leader is carrying out for an operator. It is cleared when no request waits for the
+/// change any more. Clones share the value.
 #[derive(Clone, Default)]
 pub(crate) struct CurrentRequest(Arc<Mutex<Weak<OpenChange>>>);
 

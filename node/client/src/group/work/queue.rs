@@ -149,9 +149,10 @@ impl QueueHandle {
         Ok(queue)
     }
 
-    /// Marks the settings that this handle and its workers declare as coming from application code. With [`Declarer::Use`]
-    /// and log format 5 or later, restarting the program then does not overwrite an operator's changes. Nodes before version
-    /// 0.3.0 refuse such a declaration.
+    /// Tells the cluster that the queue settings of this handle and its workers come from application code.
+    ///
+    /// With [`Declarer::Use`], restarting the program then does not overwrite an operator's changes. That needs log
+    /// format 5 or later. Nodes before version 0.3.0 refuse such a declaration.
     #[must_use]
     pub fn declared_by(self, by: Declarer) -> Self {
         Self {
@@ -202,8 +203,9 @@ impl QueueHandle {
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
         let id = job.id_or_new(client);
-        // If the job has the header that asks for a result, send the job as a plain message. Programs that set this
-        // header expect the result in `results.<queue>`, and the result goes there only if the job was a plain message.
+        // If the job has the header that asks for a result, publish it as a plain message instead of enqueuing it.
+        // Programs that set this header expect the result in `results.<queue>`, and only the results of plain messages
+        // go there.
         if keep_result_ms(&job.headers).is_some() {
             // Ignore a failed lookup of the queue, because the publish below retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
@@ -244,11 +246,11 @@ impl QueueHandle {
         Ok(())
     }
 
-    /// Declares a queue after a lookup did not find it. If this handle has declared the queue before, a rejection is
-    /// ignored, because the queue probably exists.
+    /// Declares a queue after a lookup did not find it. If this handle has declared the queue before, ignores a
+    /// rejection, because the queue probably exists.
     ///
-    /// This happens to a user who only has the right to publish. That user cannot list queues, so the lookup misses the
-    /// queue. If an operator has changed the settings meanwhile, the declaration is then rejected.
+    /// This matters to a user who only has the right to publish. That user cannot list queues, so the lookup misses a
+    /// queue that exists. Declaring it again is then rejected if an operator has changed its settings.
     pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
         match self.declare_for_jobs(until).await {
             Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {

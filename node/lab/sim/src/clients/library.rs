@@ -43,8 +43,8 @@ pub(super) struct Program {
 }
 
 impl Clients {
-    /// Starts the programs that use the client library. To keep simulations short, each one randomly omits some kinds
-    /// of programs.
+    /// Starts the programs that use the client library. To stay short, each simulation randomly omits some kinds of
+    /// programs.
     pub(super) fn start_library(&self) {
         let dice = self.dice("programs", 0);
         let is_in = |chance| dice.permille(chance);
@@ -122,7 +122,8 @@ impl Program {
         self.oracle().register_publish(self.world(), publish);
     }
 
-    /// Makes the oracle read the nodes' logs, unless it has already seen the record at `offset` of `topic`.
+    /// Makes sure that the simulation's checker (the oracle) has seen the record at `offset` of `topic`. If it has not,
+    /// it reads the nodes' logs now.
     fn ensure_oracle_knows(&self, topic: &str, offset: u64) {
         if self.oracle().high_watermark(topic) < offset {
             self.clients.cluster.run_oracle_checks();

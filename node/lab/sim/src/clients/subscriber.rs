@@ -86,7 +86,8 @@ impl Subscriber {
                     return None;
                 }
                 Some(Reply::Lag { pattern, records }) if pattern == self.topic => {
-                    // The subscriber can be ahead of the oracle. The lag is then 0.
+                    // The subscriber can have seen records that the simulation's checker (the oracle) has not seen yet.
+                    // The lag is then 0.
                     let behind =
                         || (world.oracle().high_watermark(&self.topic) + 1).saturating_sub(self.next);
                     self.clients.check_reported_lag(&wire, records, behind);

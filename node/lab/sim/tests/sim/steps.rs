@@ -1,4 +1,5 @@
-//! Runs jobs with steps, signals and children, and tests that the right oracle detects each of their mutants.
+//! Simulates jobs with steps, signals and child jobs. Tests that each deliberate bug (mutant) in these features is
+//! caught by the right check (oracle).
 
 use wiber_sim::run::{Plan, catch_panics, steps};
 use wiber_state::mutant::Mutant;

@@ -33,7 +33,7 @@ const RECURSIVE_TYPES: [(&str, &str); 2] = [
     // `openraft` requires this cycle: its type configuration names the entry type, and the entry type uses the
     // configured types.
     ("raft::types", "raft::entry"),
-    // A consumer owns its receivers, and passes itself to their methods.
+    // This cycle exists because a consumer owns its receivers, and passes itself to their methods.
     ("broker::consumers::port", "broker::consumers::served"),
 ];
 
@@ -130,8 +130,8 @@ fn no_port_imports_another_port() {
     }
 }
 
-/// Code with access to a `Broker` can open a session with all rights. So only three parts are allowed to use a
-/// `Broker`: the code that assembles the node, the gate, and the port for other nodes.
+/// Code that has a `Broker` can open a session with all rights, so client ports must not have one. Only three parts may
+/// use a `Broker`: the code that assembles the node, the gate that admits clients, and the port for other nodes.
 #[test]
 fn a_port_for_clients_gets_only_sessions() {
     let files = rust_files(&root().join("node/src"));

@@ -27,7 +27,7 @@ const DELAYED_EXPECTATION: LineError =
 pub struct PublishOptions {
     /// The decoded key.
     pub key: Option<String>,
-    /// Whether the record is a tombstone.
+    /// Whether the record is a tombstone, which marks its key as deleted.
     pub ends_key: bool,
     /// If set, the message is stored only if the key's current value is at this offset. 0 requires that the key has no
     /// value.

@@ -1,4 +1,4 @@
-//! Tests of message bodies between lines.
+//! Tests the splitting of input in which message bodies follow command lines.
 
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;

@@ -55,8 +55,8 @@ impl WaitingPulls {
         change(&mut self.inner.lock(), &mut self.jetstream.hub.router.lock())
     }
 
-    /// Adds a request for messages. `is_current` means that this node has applied a read index that it obtained after
-    /// the request arrived. On failure, returns the status to send to the client, such as `409 Consumer Deleted`.
+    /// Adds a request for messages. `is_current` means that this node has caught up with the leader since the request
+    /// arrived. On failure, returns the status to send to the client, such as `409 Consumer Deleted`.
     pub(in crate::nats) fn pull(
         session: &Session,
         consumer: &NatsConsumer,
@@ -89,7 +89,7 @@ impl WaitingPulls {
         Ok(())
     }
 
-    /// Handles the confirmation of flow control with this number.
+    /// Handles a client's reply to the flow control message `number`.
     pub(super) fn confirm_flow_control(consumer: &NatsConsumer, number: u64) {
         Self::from_consumer(consumer)
             .with_locks(|inner, router| inner.pulls.confirm_flow_control(router, number));

@@ -1,4 +1,5 @@
-//! Checks that the cards agree with their groups and joins, and that no two runnable jobs share a unique name.
+//! Checks that each job's stored state agrees with its group and with the waits for child jobs, and that no two
+//! runnable jobs share a unique name.
 
 use wiber_protocol::{job::FLOWS_FORMAT, jobs::JobState};
 
@@ -10,8 +11,8 @@ use crate::{
 };
 
 impl State {
-    /// Checks the cards of all queues. Skips a queue while its cards are still being updated after records were deleted
-    /// or its group was moved to another offset.
+    /// Checks the stored state (card) of each job in every queue. Skips a queue whose job states are still being
+    /// updated, which happens after deleting records or moving its group to another offset.
     pub(crate) fn check_cards(&self) -> CheckResult {
         for number in self.jobs.live_register_numbers() {
             let register = self.jobs.register(number);
@@ -46,8 +47,8 @@ impl State {
         Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
     }
 
-    /// Checks that the event that a sleeping job waits for can still happen. For a child whose card is kept for its
-    /// parent, also checks that the parent's join exists.
+    /// Checks that a sleeping job waits for something that can still happen. If the job is a child whose state is kept
+    /// for its parent, also checks that the parent's wait for its children (the join) exists.
     fn is_sleep_consistent(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()
@@ -110,9 +111,8 @@ impl State {
         }
     }
 
-    /// Checks that exactly one job with the card's unique name is allowed to run, and that at most one more is on hold
-    /// behind it. Exception: several runnable jobs can share the name if they all have the same key (see
-    /// `is_name_taken`).
+    /// Checks the jobs that have the same unique name as this job: exactly one is allowed to run, and at most one more
+    /// is on hold behind it. Exception: several are allowed to run if they all have the same key (see `is_name_taken`).
     fn respects_unique_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
             let (held, free): (Vec<_>, Vec<_>) = self

@@ -1,10 +1,11 @@
-//! Detects deploys from the versions that a queue's workers report. Two versions run side by side in a rolling deploy,
+//! Detects deploys from the versions that a queue's workers report. In a rolling deploy two versions run side by side,
 //! so a job with a different version does not always mean a new deploy.
 //!
-//! A version is *live* from its first job until its workers have left. The queue's version is the live version that
-//! appeared last. Each change of the queue's version is recorded as a *mark*. Old workers that keep running or
-//! reconnect do not change the queue's version, so they add no mark. Rolling back a canary adds a mark, because the
-//! queue returns to the older version.
+//! A version is *live* from its first job until its workers have left. Of the live versions, the one that appeared last
+//! is the queue's version. Each time that changes, a *mark* is recorded.
+//!
+//! So old workers that keep running or reconnect add no mark. Rolling back a canary does, because the queue returns to
+//! the older version.
 
 use wiber_protocol::{
     codec::Compact,
@@ -14,11 +15,12 @@ use wiber_protocol::{
 
 use crate::now::Now;
 
-/// How long a version stays live after it was last seen. `MEMBER_GRACE_MS` applies to group members, and must outlast a
-/// failover. `PULL_GRACE_MS` applies to workers that pull, and must outlast the pause between two pulls.
+/// How long a worker version still counts as in use after it was last seen. `MEMBER_GRACE_MS` applies to group members,
+/// and must outlast a failover. `PULL_GRACE_MS` applies to workers that pull, and must outlast the pause between two
+/// pulls.
 const MEMBER_GRACE_MS: u64 = 15_000;
 const PULL_GRACE_MS: u64 = 600_000;
-/// Maximum number of live versions of a queue. At the limit, new versions are ignored.
+/// Maximum number of worker versions that are tracked as in use for a queue. At the limit, new versions are ignored.
 const MAX_LIVE_VERSIONS: usize = 8;
 const MAX_VERSION_BYTES: usize = 64;
 
@@ -32,10 +34,10 @@ pub(crate) struct VersionSighting<'a> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Versions {
-    /// The live versions, in the order in which they appeared.
+    /// The worker versions that were seen recently, in the order in which they first appeared.
     live: Vec<LiveVersion>,
-    /// `(date, version)` for each change of the queue's version, oldest first. Once the list is full, its first entry
-    /// no longer counts as a change. It only supplies the previous version for the second entry.
+    /// The changes of the version that the queue's workers run, as `(date, new version)`, oldest first. Once the list
+    /// is full, its first entry is not reported as a change: it only shows which version the second entry replaced.
     marks: Vec<(u64, String)>,
 }
 
@@ -57,8 +59,8 @@ pub(crate) fn short_version(version: &str) -> &str {
 }
 
 impl Versions {
-    /// Updates the live versions when an attempt starts. If a version's grace period has expired, calls `is_present` to
-    /// ask whether any member or pull still runs that version.
+    /// Updates the list of worker versions in use when an attempt starts. A version that has not been seen for its
+    /// grace period is dropped, unless `is_present` says that a worker still runs it.
     pub(super) fn record_sighting(
         &mut self,
         seen: VersionSighting<'_>,
@@ -77,7 +79,7 @@ impl Versions {
             }
             now.clock_ms - live.seen_ms < live.grace_ms
         });
-        // Backdate the mark to when the change really happened. For a deploy, that is when the new version's first
+        // Work out how long ago the workers' version really changed. For a deploy, that is when the new version's first
         // worker joined. For a rollback, it is when the withdrawn version was last seen.
         let ago_ms =
             if self.live.len() < MAX_LIVE_VERSIONS && self.live.iter().all(|live| live.version != version) {

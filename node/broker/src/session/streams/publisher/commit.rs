@@ -67,7 +67,8 @@ impl Commit {
             .and_then(|(subjects, _)| cost_of(subjects));
         let rolled_up = (draft.rules.rollup == Some(Rollup::Subject))
             .then(|| cost_of(&Pattern::new(&draft.subject).ok()?));
-        // A rollup costs double, because it visits both the matching keys and their records.
+        // A rollup (a message that replaces the earlier ones of its subject) costs double, because it visits both the
+        // matching keys and their records.
         expected.unwrap_or(0) + 2 * rolled_up.flatten().unwrap_or(0)
     }
 }

@@ -1,4 +1,5 @@
-//! Counts the jobs that wait in lanes. Lanes are not notified of deletions, so the counts come from the topic's index.
+//! Counts the jobs that wait in a queue's lanes. A lane is not told when its jobs are deleted, so the counts come from
+//! the topic's index.
 
 use super::{Backlog, cursors::Cursor, lane::Lane};
 use crate::{
@@ -9,14 +10,16 @@ use crate::{
 /// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `recount_lanes`
 /// runs.
 const MOST_COUNTED_LANES: usize = 8_192;
-/// Maximum number of records to inspect when counting a backlog. Inspection is needed when not every record in a lane
-/// is a waiting job: with a filter, or after the setting `lanes` was lowered. Above this limit, the count is
-/// approximate: a deleted job can count as waiting until its lane reaches it.
+/// Maximum number of records to inspect when counting a lane's waiting jobs. Beyond it, the count is approximate and
+/// can include deleted jobs.
+///
+/// Records need inspecting only if some of them might not be waiting jobs: with a filter, or after the setting `lanes`
+/// was lowered.
 pub(super) const MAX_INSPECTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
-    /// Returns `(is a waiting job, key)` for the stored record at `offset`. The offset must lie within its lane's
-    /// backlog.
+    /// Returns `(is a waiting job, key)` for the stored record at `offset`. `offset` must be within the range that the
+    /// record's lane has yet to deliver.
     pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: RecordSource<'a>) -> (bool, Option<&'a str>) {
         let row = source.topic.table().and_then(|table| table.get(offset));
         let (key, size) = self
@@ -100,13 +103,15 @@ impl Backlog {
         })
     }
 
-    /// Counts the jobs that must be sorted again because the lanes have changed. A large count is an estimate.
+    /// Counts the jobs that must be assigned to lanes again, because the lanes have changed. If there are many, returns
+    /// an estimate.
     pub(super) fn estimate_unsorted(&self, source: RecordSource<'_>) -> u64 {
         self.count_unsorted(source)
             .unwrap_or(self.lanes().sorting.unsorted.max(0).cast_unsigned())
     }
 
-    /// Counts the unsorted jobs exactly. Returns `None` if that would visit too many records.
+    /// Returns the exact number of jobs that must be assigned to lanes again. Returns `None` if counting would visit
+    /// too many records.
     pub(super) fn count_unsorted(&self, source: RecordSource<'_>) -> Option<u64> {
         let Some(from) = self.lanes().sorting.again_from else {
             return Some(0);

@@ -1,8 +1,8 @@
-//! Enforces a rate with a sliding window of recent deliveries.
+//! Enforces a rate limit with a sliding window of recent deliveries.
 //!
-//! The rate's period is divided into slices. A slice stores only its number of deliveries and the time of the last one,
-//! and all its deliveries are treated as made at that time. So a window has a constant size and never exceeds the rate.
-//! In return, up to one slice of each period goes unused.
+//! The rate's period is divided into slices. A slice stores only a count of deliveries and the time of the last one,
+//! and treats them all as made at that time. This keeps the window small and never exceeds the rate. The cost is that
+//! up to one slice of each period goes unused.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use wiber_protocol::{codec::Compact, settings::Rate, wire};
 use crate::mutant::{self, Mutant};
 
 const SLICES: u64 = 32;
-/// Maximum number of slices in a window. Only changes of the rate can produce this many.
+/// Maximum number of time slices in a window. Reached only if the rate limit is changed.
 const MAX_SLICES: usize = 64;
 
 /// The recent deliveries of a lane or a group. Empty if there is no rate.

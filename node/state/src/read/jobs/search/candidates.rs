@@ -18,7 +18,8 @@ pub struct SearchCandidate {
     pub at_ms: Option<i64>,
     /// Whether the job must be loaded and tested even if its `records` lack the search text.
     pub is_suspect: bool,
-    /// The records to search for the text, each as `(index into the topics, offset)`. See [`SearchCandidate::topics`].
+    /// The records in which to look for the search text, each as `(index into the topics, offset)`. See
+    /// [`SearchCandidate::topics`].
     pub records: Vec<(usize, u64)>,
     /// The total size of `records`.
     pub bytes: u64,
@@ -62,9 +63,10 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..SearchCandidate::default()
             };
-            // List the records to search for the text. Three kinds of jobs get no list, because some of their texts are
-            // stored outside `SearchCandidate::topics`: delayed jobs, jobs with a dead letter, and open jobs with
-            // errors. They keep `is_suspect`, so the second pass loads them.
+            // List the job's records, so that the text can be searched without loading the whole job. That is not
+            // possible for delayed jobs, jobs with a dead letter, and unfinished jobs with errors: some of their texts
+            // are stored outside `SearchCandidate::topics`. For these, `is_suspect` stays set, so the second pass loads
+            // them in full.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && candidate.is_suspect
                 && filter.find.is_some()
