@@ -220,13 +220,13 @@ pub enum WorkOutcome {
 /// Why a receipt is no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Expiry {
-    #[error("the record is done or is a dead letter, or its group was moved")]
+    #[error("the job is done or dead, or its queue or group was moved")]
     Done,
-    #[error("the record was delivered again, or was deferred or put to sleep")]
+    #[error("the job was delivered again, or was deferred or put to sleep")]
     Redelivered,
-    #[error("the group was deleted or made anew")]
+    #[error("the queue or group was deleted or created again")]
     Remade,
-    #[error("this is no receipt of this group in this cluster")]
+    #[error("this receipt is from another queue, group or cluster")]
     Foreign,
     /// The job was cancelled. The worker's answer has nevertheless unlocked the job's key, unless the answer was only a
     /// request to extend the deadline.
