@@ -14,6 +14,7 @@ use wiber_api::{
     words::{group_name, percent_encode},
 };
 use wiber_protocol::{
+    error_kinds::DEFERRED_CAUSE,
     job_op::serial_at,
     jobs::{QUEUE_GROUP, Queue},
     lanes::LaneWait,
@@ -178,8 +179,12 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
             // That headline names a single job, whose error could be of another kind.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
-            (count(&most) > 0 && !is_doubtful)
-                .then(|| isolate_bidi(&text) + &text_if(has_others, ", among other errors"))
+            let others = if errors.kinds.iter().any(|of| of.text == DEFERRED_CAUSE) {
+                ", among other causes"
+            } else {
+                ", among other errors"
+            };
+            (count(&most) > 0 && !is_doubtful).then(|| isolate_bidi(&text) + &text_if(has_others, others))
         });
         let limits = listing.read(|listing| {
             let topic = listing

@@ -48,7 +48,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
             with_queue_errors(list_errors(state, group_of_queue(queue), query))
         })
         .summary("list_queue_errors", "Count a queue's errors by kind")
-        .details("Of all retrying and dead jobs. The count of a large queue is repeated less often.")
+        .details("Of all retrying and dead jobs; deferred jobs form a kind of their own. The count of a large queue is repeated less often.")
         .section(Section::Groups)
         .with_state((gateway, Arc::default()))
         .for_look("GET /api/groups/{topic}/{group}/charts", charts)

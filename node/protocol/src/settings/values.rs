@@ -53,7 +53,7 @@ impl From<Share> for f64 {
 pub(super) const RATE_ERROR: &str =
     "a rate is 1 to 1000000000 jobs in 1 millisecond to 30 days, such as 10/s, or none";
 
-/// A rate limit: at most `count` deliveries in any interval of `per_ms` milliseconds.
+/// A rate limit: at most `count` attempts start in any interval of `per_ms` milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -97,7 +97,7 @@ pub enum Retention {
     Done,
 }
 
-/// The order in which a group delivers its records.
+/// The order in which jobs run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -107,23 +107,23 @@ pub enum Retention {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Order {
-    /// No order is enforced: any records can be in progress at the same time.
+    /// No order is enforced: any jobs can run at the same time.
     #[default]
     None,
-    /// At most one record of a key is pending, and the records of a key are delivered in their order.
+    /// The jobs of a key run one after the other, in their order.
     Key,
 }
 
-/// What happens to a key whose record has become a dead letter.
+/// What happens to a key when one of its jobs is dead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum OnExhausted {
-    /// The key's next record is delivered.
+    /// The key's next job starts.
     #[default]
     DeadLetter,
-    /// The key is blocked (parked) until the dead letter is redriven or dropped.
+    /// The key is blocked (parked) until the dead job is retried or cancelled.
     Hold,
 }
 

@@ -60,7 +60,7 @@ const BAD_WAIT: LineError = LineError::Usage("the wait of a pull is 0 to 300000 
 const BAD_DELAY: LineError = LineError::Usage("the delay of a nack is 0 to 2592000000 milliseconds");
 const BAD_DEFERRAL: LineError = LineError::Usage("a job is deferred by 0 to 2592000000 milliseconds");
 const BAD_RECEIPT: LineError =
-    LineError::Usage("a receipt is the text of 1 to 256 bytes that came with the record");
+    LineError::Usage("a receipt is the text of 1 to 256 bytes that came with the job");
 const BAD_ERROR: LineError = LineError::Usage("an error is written with %20 for a space and %25 for %");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of the dead-letter topic");
 const NOT_FOR_CLIENTS: LineError = LineError::Usage("only a node reports a record as unsent");
