@@ -293,6 +293,6 @@ def test_a_worker_confirms_a_job_after_a_suspend(queue: wiber.Queue, monkeypatch
 
     monkeypatch.setattr(Connection, "ask", note_verb)
     monkeypatch.setattr(Contact, "confirm", take_after_suspend)
-    monkeypatch.setattr("wiber.contact._date", lambda: time.time() + sum(suspends), raising=False)
+    monkeypatch.setattr("wiber.contact._wall_clock", lambda: time.time() + sum(suspends), raising=False)
     with wiber.Worker(queue, lambda _: b"EXTEND" in verbs):
         assert queue.enqueue().result(PATIENCE)

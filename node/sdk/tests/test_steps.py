@@ -314,7 +314,7 @@ def test_a_stopped_run_begins_no_step(queue: wiber.Queue, cause: type, monkeypat
         finally:
             seen.append(sys.exc_info()[0])
 
-    monkeypatch.setattr("wiber.lease._LAST_SECONDS", PATIENCE)
+    monkeypatch.setattr("wiber.lease._SHORT_STOP_SECONDS", PATIENCE)
     monkeypatch.setattr("wiber.shift._LEAVE_SECONDS", PATIENCE)
     with (worker := wiber.Worker(queue, handle)):
         assert wait_for("the handler's end", lambda: seen) == [cause]

@@ -350,7 +350,7 @@ def test_an_operators_setting_stays_until_the_code_changes(log_format: int, node
 def test_a_batch_with_ids_declares_a_deleted_queue_again(
     new_queue: str, shared_node: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wiber.cluster._TRUST_SECONDS", 600)
+    monkeypatch.setattr("wiber.cluster._QUEUE_RECHECK_SECONDS", 600)
     queue = wiber.Queue(new_queue)
 
     def store(*ids: str) -> list[wiber.Published]:

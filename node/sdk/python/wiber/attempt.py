@@ -139,7 +139,7 @@ class _Attempt(Running):
         super().__init__()
         self._caller, self._job, self.task = caller, job, caller.worker._task_of(job)
         self._handler = self.task._run if self.task else caller.worker.handler
-        job._is_of_task, job._home = self.task is not None, caller.home
+        job._is_of_task, job._client_identity = self.task is not None, caller.home
 
     def in_thread(self) -> None:
         job, value = self._job, None

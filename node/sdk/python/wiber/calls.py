@@ -13,7 +13,7 @@ from .codec import Codec, Notes, dump_noted, unpacked
 from .notices import warn_once
 
 #: Half of a message's room for headers, in bytes.
-_HEADER_ROOM = 4096
+_MAX_NOTES_BYTES = 4096
 #: With more, the note leaves out those of `**kwargs`, to fit into its header.
 _MAX_KEYWORDS = 32
 
@@ -22,7 +22,7 @@ def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str]
     if keywords and len(keywords) > _MAX_KEYWORDS:
         keywords = [name for name in keywords if name in arguments]
     notes = Notes(None if keywords is None else {"keywords": keywords})
-    return dump_noted(f"a call of the task {task}", codec, arguments, notes, _HEADER_ROOM)
+    return dump_noted(f"a call of the task {task}", codec, arguments, notes, _MAX_NOTES_BYTES)
 
 
 def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[str, Any], list[str] | None]:

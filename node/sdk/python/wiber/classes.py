@@ -39,13 +39,13 @@ def _exactly(value: Any, kind: type) -> Any:
     return value
 
 
-def _family(kind: Any) -> Iterator[type]:
+def _class_and_subclasses(kind: Any) -> Iterator[type]:
     yield kind
     for subclass in kind.__subclasses__():
-        yield from _family(subclass)
+        yield from _class_and_subclasses(subclass)
 
 
-def _facts(value: Any, read: Any) -> dict[str, Any]:
+def _lost_details(value: Any, read: Any) -> dict[str, Any]:
     """Returns a tree of the details of `value` that pydantic's JSON loses, such as unset fields and time zones. The
     keys of nested parts start with a slash.
     """
@@ -73,7 +73,7 @@ def _facts(value: Any, read: Any) -> dict[str, Any]:
     return tree
 
 
-def _mended(value: Any, facts: dict[str, Any] | None) -> Any:
+def _restore_details(value: Any, facts: dict[str, Any] | None) -> Any:
     if not facts:
         return value
     if isinstance(value, datetime | time):
@@ -87,12 +87,15 @@ def _mended(value: Any, facts: dict[str, Any] | None) -> Any:
         if "set" in facts:
             value.__pydantic_fields_set__.intersection_update(facts["set"])
         if "class" in facts:
-            if len(kinds := {of for of in _family(type(value)) if of.__qualname__ == facts["class"]}) == 1:
+            if (
+                len(kinds := {of for of in _class_and_subclasses(type(value)) if of.__qualname__ == facts["class"]})
+                == 1
+            ):
                 return Notes(facts["notes"]).run(_of_subclass(*kinds).load, facts["data"])
             cause = "its reader has no class of that name, or several; import exactly one"
             warn_once(f"a {facts['class']!r:.80} arrives as {type(value).__name__}, because {cause}")
     parts = parts_of(value) or {}
-    items = [_mended(of, facts.get(f"/{place}")) for place, of in parts.items()]
+    items = [_restore_details(of, facts.get(f"/{place}")) for place, of in parts.items()]
     if type(value) is dict:
         return dict(zip(items[::2], items[1::2], strict=True))
     if type(value) in (list, tuple, set, frozenset):
@@ -115,7 +118,7 @@ def of_pydantic(hint: Any) -> Codec:
             raise Misfit(f"is no valid {error.title}: {', '.join(causes)}") from None
 
     def load(sent: Any) -> Any:
-        return _mended(validate(json.dumps(sent)), noted("models"))
+        return _restore_details(validate(json.dumps(sent)), noted("models"))
 
     def differs(one: Any, other: Any) -> Any:
         return one != other and adapter.dump_python(one, round_trip=True) != adapter.dump_python(other, round_trip=True)
@@ -124,8 +127,8 @@ def of_pydantic(hint: Any) -> Codec:
         text = built(type(value), lambda _: adapter.dump_json(value, by_alias=by_alias, round_trip=True), value)
         read = validate(text)
         doubt(is_replaced := is_model and type(read) is not hint)
-        facts = {} if is_replaced else _facts(value, read)
-        if differs(read, value) and differs(read := _mended(read, facts), value):
+        facts = {} if is_replaced else _lost_details(value, read)
+        if differs(read, value) and differs(read := _restore_details(read, facts), value):
             cause = "pydantic writes it as JSON, hides secrets, and runs its validators again"
             raise Misfit(f"would arrive changed ({change_of(value, read) or 'it is unequal'}), because {cause}")
         if facts:

@@ -35,7 +35,7 @@ DENIED_SECONDS = 30
 _STRANDED_SECONDS = 300
 _READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ", b"DELAYED ", b"SCHEDULES")
 #: A producer that sends jobs by `PUBLISH` checks so often that its queue still exists.
-_TRUST_SECONDS = 0.1
+_QUEUE_RECHECK_SECONDS = 0.1
 _MAX_REVOKED_NAMES = 1000
 #: Commands, and the number of their final lines.
 Request = tuple[bytes, int]
@@ -49,7 +49,7 @@ def needs_upgrade(what: str) -> Refused:
     return Refused(f"needs_upgrade: {what} needs log format 5; upgrade all nodes, and run `wiber switch-format`")
 
 
-def _referred(error: Exception) -> list[str]:
+def _members_in_refusal(error: Exception) -> list[str]:
     """Returns the addresses that a removed node names in its refusal."""
     return str(error).partition("; last known members: ")[2].partition(";")[0].replace(",", " ").split()
 
@@ -76,9 +76,9 @@ class Cluster:
         self._stranded: tuple[float, float] | None = None
         self._connections: set[Connection] = set()
         self._link: asyncio.Task[Connection] | None = None
-        self._census: asyncio.Task[None] | None = None
+        self._cluster_choice: asyncio.Task[None] | None = None
         #: The names of the lost connections. No change is sent before they are revoked, so there are few.
-        self._lost: set[str] = set()
+        self._lost_senders: set[str] = set()
 
     @property
     def is_stranded(self) -> bool:
@@ -140,7 +140,7 @@ class Cluster:
                 raise Unavailable("the cluster was replaced during this request")
             try:
                 request = await self._older_form(link, older) if older and not link.has_records else None
-                if self._lost and not is_read:
+                if self._lost_senders and not is_read:
                     await self.revoke_lost(link)
                 is_sent = True
                 return await link.ask(*request or (commands(link.cluster) if callable(commands) else commands, count))
@@ -170,7 +170,7 @@ class Cluster:
 
     async def _link_for(self, needs: Collection[bytes], stores: bool) -> Connection:
         """Declares the queues that a request needs, and returns the shared connection."""
-        trust = _TRUST_SECONDS if stores and self.is_older else None
+        trust = _QUEUE_RECHECK_SECONDS if stores and self.is_older else None
         try:
             for declaration in needs:
                 await self.declarations.ensure(declaration, trust)
@@ -202,7 +202,7 @@ class Cluster:
         cluster refuse its commands.
         """
         if failure.may_be_done and connection.name:
-            self._lost.add(connection.name)
+            self._lost_senders.add(connection.name)
 
     async def revoke_lost(self, via: Connection) -> None:
         """Makes the cluster refuse all further commands from the lost connections.
@@ -210,14 +210,14 @@ class Cluster:
         If this fails, the caller must not send its change. A cluster before log format 5 revokes nothing.
         """
         async with via.revocation_turn:
-            while names := sorted(self._lost)[:_MAX_REVOKED_NAMES]:
+            while names := sorted(self._lost_senders)[:_MAX_REVOKED_NAMES]:
                 try:
                     await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
                 except NodeFailed as failure:
                     # Raise a new failure without `may_be_done`. Only the `REVOKE` was sent, so the caller's own change
                     # cannot take effect.
                     raise NodeFailed(str(failure)) from None
-                self._lost.difference_update(names)
+                self._lost_senders.difference_update(names)
 
     async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer."""
@@ -239,18 +239,18 @@ class Cluster:
     async def open(self, asks_format: bool = False, seeks_leader: bool = True) -> Connection:
         """Makes one attempt to open a connection that is not shared."""
         if not self.id:
-            await self._count_votes()
+            await self._identify_cluster()
         address = self._next
         try:
             connection = await self._access.open(address)
             try:
                 if connection.cluster != self.id:
-                    await self._count_votes()
+                    await self._identify_cluster()
                 if connection.cluster != self.id:
                     self._stranded = self._stranded[0] if self._stranded else threads.now(), threads.now()
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
                 self._members, self._stranded = connection.members, None
-                if not (leader := await self._leader_beside(connection) if seeks_leader else None):
+                if not (leader := await self._leader_to_switch_to(connection) if seeks_leader else None):
                     await connection.take_name()
                     if asks_format:
                         await self._ask_format(connection)
@@ -258,13 +258,13 @@ class Cluster:
                 connection.close()
                 raise
         except NodeFailed as failure:
-            await self._learn(_referred(failure))
+            await self._add_member_addresses(_members_in_refusal(failure))
             self.avoid(address)
             raise NodeFailed(str(failure)) from None
         except Refused as error:
             self.avoid(address)
-            # This node has refused the client, so ask all nodes. `_count_votes` raises `Denied` if none accepts it.
-            await self._count_votes()
+            # This node refused the client, so ask all nodes. `_identify_cluster` raises `Denied` if none accepts it.
+            await self._identify_cluster()
             raise NodeFailed(f"{address}: {error}") from None
         if leader:
             connection.close()
@@ -273,12 +273,12 @@ class Cluster:
         if not asks_format:
             # Learn the members here, because a client that only subscribes has no shared connection that would track
             # them.
-            threads.spawn(self._learn(connection.members))
+            threads.spawn(self._add_member_addresses(connection.members))
         self._connections.add(connection)
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
         return connection
 
-    async def _leader_beside(self, connection: Connection) -> str | None:
+    async def _leader_to_switch_to(self, connection: Connection) -> str | None:
         """Returns the leader's address if the client should reconnect there, to save one hop per change.
 
         The leader must be another node, must be among the configured addresses, and must not have just failed.
@@ -321,7 +321,7 @@ class Cluster:
             while not link.is_retired:
                 self._addresses = [known for known in self._addresses if known in self._given + link.members]
                 self._members = link.members
-                await self._learn(link.members)
+                await self._add_member_addresses(link.members)
                 await asyncio.wait([link.closed], timeout=_REFRESH_SECONDS)
                 await link.ask_members()
                 try:
@@ -330,21 +330,21 @@ class Cluster:
                 except NodeFailed as failure:
                     log.debug("cannot ask for the log format: %s", failure)
                 if not self._has_majority:
-                    await self._count_votes()
+                    await self._identify_cluster()
         except (NodeFailed, Refused) as error:
             log.debug("the connection has ended: %s", error)
             link.close(str(error))
-            await self._learn(_referred(error))
+            await self._add_member_addresses(_members_in_refusal(error))
 
-    async def _learn(self, addresses: list[str]) -> None:
+    async def _add_member_addresses(self, addresses: list[str]) -> None:
         """Remembers each of `addresses` that leads to a node of the client's cluster."""
         unknown = set(addresses).difference(self._addresses)
-        for asked in asyncio.as_completed([threads.spawn(self._vote(address)) for address in unknown]):
+        for asked in asyncio.as_completed([threads.spawn(self._probe(address)) for address in unknown]):
             vote = await asked
             if isinstance(vote, Connection) and vote.cluster == self.id and vote.address not in self._addresses:
                 self._addresses.append(vote.address)
 
-    async def _vote(self, address: str) -> Connection | NodeFailed | Refused:
+    async def _probe(self, address: str) -> Connection | NodeFailed | Refused:
         try:
             connection = await self._access.open(address)
         except (NodeFailed, Refused) as error:
@@ -352,14 +352,14 @@ class Cluster:
         connection.close()
         return connection
 
-    async def _count_votes(self) -> None:
-        if self._census is None or self._census.done():
-            self._census = threads.shared(self._choose_cluster())
-        await asyncio.shield(self._census)
+    async def _identify_cluster(self) -> None:
+        if self._cluster_choice is None or self._cluster_choice.done():
+            self._cluster_choice = threads.shared(self._choose_cluster())
+        await asyncio.shield(self._cluster_choice)
 
     async def _choose_cluster(self) -> None:
         voters, votes, errors = list(self._addresses), list[Connection](), list[Exception]()
-        for asked in asyncio.as_completed([threads.spawn(self._vote(address)) for address in voters]):
+        for asked in asyncio.as_completed([threads.spawn(self._probe(address)) for address in voters]):
             vote = await asked
             if isinstance(vote, Exception):
                 errors.append(vote)

@@ -26,9 +26,9 @@ from .notices import SCALARS, warn_once
 Convert = Callable[[Any], Any]
 ALL_SET = "arrives with all of its fields marked as set"
 #: Longer notes are compressed.
-_PLAIN_BYTES = 160
+_MAX_UNCOMPRESSED_BYTES = 160
 #: The room for notes in a content type, which has at most 256 bytes.
-_TYPE_ROOM = 232
+_MAX_TYPE_NOTES_BYTES = 232
 #: The position of an item in the key of a note.
 _POSITION = re.compile(r"(?<=/)(0|[1-9][0-9]{0,5})(?=[/:])")
 _JSON, _PARAMETER = json.JSONEncoder(separators=(",", ":")), ";wiber="
@@ -48,7 +48,7 @@ class Codec(NamedTuple):
     load: Convert
 
 
-def _in_runs(notes: dict[str, Any]) -> dict[str, Any]:
+def _run_length_encode(notes: dict[str, Any]) -> dict[str, Any]:
     """Compresses the hints for decoding a value: consecutive list items with the same hint share one entry. So the
     hints stay small even for a long list.
     """
@@ -87,8 +87,8 @@ class Notes:
         """Encodes the notes as a text that is valid in a header and in a content type."""
         if not self.found:
             return ""
-        if len(text := _JSON.encode(self.found).encode()) > _PLAIN_BYTES:
-            text = zlib.compress(_JSON.encode(_in_runs(self.found)).encode())
+        if len(text := _JSON.encode(self.found).encode()) > _MAX_UNCOMPRESSED_BYTES:
+            text = zlib.compress(_JSON.encode(_run_length_encode(self.found)).encode())
         return base64.urlsafe_b64encode(text).decode().rstrip("=")
 
     def adopt(self) -> None:
@@ -276,7 +276,7 @@ def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
     """
     if AS_IS.get(type(value)) is codec.dump:
         return encoded(value, what)
-    sent, notes = dump_noted(what, codec, value, Notes(), _TYPE_ROOM)
+    sent, notes = dump_noted(what, codec, value, Notes(), _MAX_TYPE_NOTES_BYTES)
     kind, body = encoded(sent, what)
     return kind + _PARAMETER + notes if notes else kind, body
 

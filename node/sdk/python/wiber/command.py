@@ -186,7 +186,7 @@ def load_modules(names: Sequence[str]) -> list[Worker]:
         elif isinstance(named := getattr(imported, attribute, None), Worker):
             workers.append(named)
         elif isinstance(named, Queue):
-            places.add(named._place)
+            places.add(named._queue_identity)
         elif isinstance(named, Task):
             sys.exit(f"wiber: a worker runs all tasks of a queue; write {module} --queues {named.queue.name}")
         else:
@@ -196,7 +196,9 @@ def load_modules(names: Sequence[str]) -> list[Worker]:
         declared = declared_workers() if takes_all or places else []
     except ValueError as error:
         sys.exit(f"wiber: {error}")
-    served = {worker.queue._place for worker in workers if worker._tasks is not None}
+    served = {worker.queue._queue_identity for worker in workers if worker._tasks is not None}
     return workers + [
-        of for of in declared if (takes_all or of.queue._place in places) and of.queue._place not in served
+        of
+        for of in declared
+        if (takes_all or of.queue._queue_identity in places) and of.queue._queue_identity not in served
     ]

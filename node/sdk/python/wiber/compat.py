@@ -21,7 +21,7 @@ from .waits import timed_out
 _RESULT_GROUP, _RESULT_OFFSET, _RESULT_ERROR = "job-group", "job-offset", "result-error"
 _OPEN = ("delayed", "waiting", "running", "retrying")
 #: The waits of one client ask in turn, so that thousands of them do not delay its other requests.
-_turns: WeakKeyDictionary[Cluster, asyncio.Semaphore] = WeakKeyDictionary()
+_poll_semaphores: WeakKeyDictionary[Cluster, asyncio.Semaphore] = WeakKeyDictionary()
 
 
 def published(first: bytes, messages: Sequence[Message], ids: Sequence[str] = ()) -> Request | None:
@@ -105,7 +105,7 @@ async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | N
     """Polls until the job has ended, and returns its details. Returns `None` if the cluster switches to log format
     5.
     """
-    began, turns = threads.now(), _turns.setdefault(cluster, asyncio.Semaphore(4))
+    began, turns = threads.now(), _poll_semaphores.setdefault(cluster, asyncio.Semaphore(4))
     known = "no node has answered yet"
 
     async def ended() -> JobFields | None:

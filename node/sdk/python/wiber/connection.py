@@ -23,7 +23,7 @@ PATIENT_TICKS = 8
 _BYTES_PER_TICK = 25_000
 _MAX_LINE_BYTES = 32 << 20
 _PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "JOBEND ", "SKIPPED ", "DELETED ")
-_PASSING = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
+_TRANSIENT_ERRORS = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
 _HINTS = {
     "unknown": "the node does not know this command; upgrade the cluster",
     "id_conflict": "within the last ten minutes, this id was used for another message, or cancelled",
@@ -201,7 +201,7 @@ class Connection:
             error = refusal(f"already_stored {id} is a duplicate, so the batch was not stored")
             error.index = at - 1 if at else None
             raise error
-        if causes[0].startswith(_PASSING):
+        if causes[0].startswith(_TRANSIENT_ERRORS):
             raise NodeFailed(f"{self.address}: {causes[0]}")
         if causes[0].startswith("ERR timeout_waiting_commit") or not causes[0].startswith("ERR "):
             raise NodeFailed(f"{self.address}: {causes[0][:200]}", may_be_done=True)
@@ -232,7 +232,7 @@ class Connection:
                     await self.on_push(text)
                     self._is_pushing = False
                 elif self._waiting:
-                    self._take(text)
+                    self._handle_reply_line(text)
                 else:
                     return self.close(text[:200])
         except asyncio.IncompleteReadError:
@@ -240,7 +240,7 @@ class Connection:
         except (OSError, ValueError, LookupError, asyncio.LimitOverrunError) as error:
             self.close(repr(error))
 
-    def _take(self, text: str) -> None:
+    def _handle_reply_line(self, text: str) -> None:
         count, _, answer, answered = self._waiting[0]
         if text.startswith("RECORD "):
             return answer.records.append(Record(json.loads(text[7:])))

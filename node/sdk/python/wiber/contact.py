@@ -16,7 +16,7 @@ _CONFIRMED_SECONDS = 0.004
 #: The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second.
 STALL_SECONDS = 1.5
 #: The wall clock, out of the reach of freezegun.
-_date = (
+_wall_clock = (
     functools.partial(time.clock_gettime, time.CLOCK_REALTIME)
     if hasattr(time, "clock_gettime")
     else functools.partial(time.time)
@@ -24,21 +24,21 @@ _date = (
 
 
 def moment() -> tuple[float, float]:
-    return threads.now(), _date()
+    return threads.now(), _wall_clock()
 
 
 def age_of(earlier: tuple[float, float]) -> float:
     """Returns the seconds since `earlier`, a value from `moment()`. Measures both monotonic and wall-clock time and
     returns the larger, because only the wall clock runs while the machine is suspended.
     """
-    return max(threads.now() - earlier[0], _date() - earlier[1])
+    return max(threads.now() - earlier[0], _wall_clock() - earlier[1])
 
 
 class Contact:
     def __init__(self, connection: Connection, queue: str) -> None:
         self._connection, self._command = connection, line("TAKEN", queue, GROUP)
-        self._confirmed = self._doubts_until = 0.0
-        self._ran = moment()
+        self._confirmed = self._stalled_until = 0.0
+        self._last_stall_check = moment()
 
     def confirm(self) -> None:
         """Confirms the received jobs to the node. Call it before a handler can block the interpreter.
@@ -56,7 +56,7 @@ class Contact:
         job to another worker.
         """
         now = threads.now()
-        if age_of(self._ran) > STALL_SECONDS:
-            self._doubts_until = now + STALL_SECONDS
-        self._ran = moment()
-        return now < self._doubts_until
+        if age_of(self._last_stall_check) > STALL_SECONDS:
+            self._stalled_until = now + STALL_SECONDS
+        self._last_stall_check = moment()
+        return now < self._stalled_until

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _MAX_DELAY_SECONDS = 30 * 86_400
 #: So many characters of an error's start, and of its end, fit into a line. The node cuts it further.
-_ERROR_HALF = 32_768
+_ERROR_HALF_CHARS = 32_768
 #: After so long, a job's answer waits no more for its hooks. The cluster offers a crashed job again after a minute.
 _HOOK_SECONDS = 30
 _CRASHES = {
@@ -57,7 +57,7 @@ def _is_final(job: Job, error: BaseException) -> bool:
 
 
 def sendable(text: str) -> str:
-    text = f"{text[:_ERROR_HALF]}…{text[-_ERROR_HALF:]}" if len(text) > 2 * _ERROR_HALF else text
+    text = f"{text[:_ERROR_HALF_CHARS]}…{text[-_ERROR_HALF_CHARS:]}" if len(text) > 2 * _ERROR_HALF_CHARS else text
     return text.encode(errors="replace").decode()
 
 
@@ -67,14 +67,14 @@ def delay_ms(error: Defer | Retry, queue: str) -> int | None:
     return ms(min(error.delay, _MAX_DELAY_SECONDS))
 
 
-def _about(job: Job, error: BaseException) -> dict[str, Any]:
+def _log_options(job: Job, error: BaseException) -> dict[str, Any]:
     """Returns the options of a log call. They leave out the job's data, which may be secret."""
     fields = {"queue": job.topic, "id": job.id, "name": job.name, "attempt": job.attempt}
     return {"exc_info": (type(error), error, error.__traceback__), "extra": {"wiber_job": fields}}
 
 
 def _log_error(job: Job, error: BaseException, text: str, *values: object) -> None:
-    about = _about(job, error)
+    about = _log_options(job, error)
     log.error(text, job._title, *values, **about)
     sentry.capture_logged(error, about["extra"])
 
@@ -86,7 +86,7 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
         return ended.error
     if job.stopped:
         log.info("%s was stopped: %s", job._title, job.stopped)
-    if isinstance(error := job._verdict(ended.error), Defer):
+    if isinstance(error := job._attempt_error(ended.error), Defer):
         return Defer(error.delay, error.scope)
     frames = ended.error.__traceback__
     while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
@@ -105,7 +105,7 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
     elif failure.rejects or job.is_last_attempt:
         await _report_death(caller, job, error, context)
     else:
-        context.run(log.warning, "%s has failed in attempt %d", job._title, job.attempt, **_about(job, error))
+        context.run(log.warning, "%s has failed in attempt %d", job._title, job.attempt, **_log_options(job, error))
     return failure
 
 

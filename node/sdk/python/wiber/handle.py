@@ -57,7 +57,7 @@ class JobHandle(Generic[T_co]):
         self.duplicate = duplicate
         self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
         #: The job is a row of an outbox, so the cluster may not have it yet.
-        self._is_ahead = False
+        self._is_in_outbox = False
         self._rebuild: Callable[[Any, str | None], T_co] = lambda value, _: value
 
     @on_loop
@@ -102,7 +102,7 @@ class JobHandle(Generic[T_co]):
     async def _result(self, timeout: Seconds | None, ahead: bool) -> tuple[Any, str | None]:
         self._check_stored()
         cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
-        ahead = ahead or (self._is_ahead and self._job.serial is None)
+        ahead = ahead or (self._is_in_outbox and self._job.serial is None)
 
         def left() -> float | None:
             return until and max(until - threads.now(), 0)
@@ -215,16 +215,16 @@ class JobHandle(Generic[T_co]):
     async def _ask(self, steering: str) -> JobFields:
         found = await self._document(lambda cluster: line("JOB", self._job.words(cluster) + steering), bool(steering))
         job: JobFields = found or {}
-        self._keep_to(job)
+        self._pin_to(job)
         return job
 
-    def _keep_to(self, job: JobFields) -> None:
+    def _pin_to(self, job: JobFields) -> None:
         """Pins the handle to this job, even if a later job reuses its id."""
         if "serial" in job:
             self._job = JobRef(self.queue, self.id, self._client._cluster.id, job["serial"], job.get("offset"))
 
     def _outcome(self, job: JobFields) -> tuple[Any, str | None]:
-        self._keep_to(job)
+        self._pin_to(job)
         return outcome_of(f"the job {self.id} of {self.queue}", job), job.get("result_type")
 
     def __repr__(self) -> str:

@@ -34,7 +34,7 @@ class Job(Record):
     #: The way to the job's steps, while it is delivered.
     _link: Link | None = None
     #: The cluster and the user of its worker. A job in a unit test has none.
-    _home: object = None
+    _client_identity: object = None
     #: These two are made at their first use, so that a plain job pays nothing.
     _passage: Passage | None = None
     _finish: Batch | None = None
@@ -100,7 +100,7 @@ class Job(Record):
         The value is converted to JSON and back, even in the first run. It is rebuilt as the type `returns`,
         which defaults to the function's return annotation. If the function raises, nothing is stored.
         """
-        value: T = Step(self._passing(), name, function, returns).run()
+        value: T = Step(self._ensure_passage(), name, function, returns).run()
         return value
 
     @overload
@@ -111,7 +111,7 @@ class Job(Record):
 
     async def astep(self, name: str, function: Callable[[], Any], *, returns: object = None) -> Any:
         """The `async` form of `step`. It awaits what the function returns, if that can be awaited."""
-        return await Step(self._passing(), name, function, returns).arun()
+        return await Step(self._ensure_passage(), name, function, returns).arun()
 
     @overload
     def wait(self, name: str, timeout: None = None, *, returns: type[T]) -> T: ...
@@ -129,7 +129,7 @@ class Job(Record):
         Returns the signal's data as the type `returns`, `True` for a signal without data, and `None` after the
         timeout.
         """
-        return Wait(self._passing(), name, timeout, returns).run()
+        return Wait(self._ensure_passage(), name, timeout, returns).run()
 
     @overload
     async def await_signal(self, name: str, timeout: None = None, *, returns: type[T]) -> T: ...
@@ -142,7 +142,7 @@ class Job(Record):
 
     async def await_signal(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any:
         """The `async` form of `wait`."""
-        return await Wait(self._passing(), name, timeout, returns).arun()
+        return await Wait(self._ensure_passage(), name, timeout, returns).arun()
 
     @overload
     def join(self, name: str, children: Iterable[TaskMessage[T]], *, wait: bool = True) -> Children[T]: ...
@@ -157,7 +157,7 @@ class Job(Record):
         Every run of the handler must list the same children in the same order. With `wait=False`, the handler
         continues without sleeping, and the children can outlive this job.
         """
-        return Join(self._passing(), name, wait).run(children)
+        return Join(self._ensure_passage(), name, wait).run(children)
 
     @overload
     async def ajoin(
@@ -173,7 +173,7 @@ class Job(Record):
         self, name: str, children: Iterable[Message] | AsyncIterable[Message], *, wait: bool = True
     ) -> Children:
         """The `async` form of `join`."""
-        return await Join(self._passing(), name, wait).arun(children)
+        return await Join(self._ensure_passage(), name, wait).arun(children)
 
     def progress(self, fraction: float, text: str | None = None) -> None:
         """Reports the job's progress: a `fraction` from 0 to 1, and up to 256 bytes of text.
@@ -188,9 +188,9 @@ class Job(Record):
         self._report(rounded, cut or None)
 
     def _report(self, fraction: float, text: str | None) -> None:
-        self._passing().report((fraction, text))
+        self._ensure_passage().report((fraction, text))
 
-    def _passing(self) -> Passage:
+    def _ensure_passage(self) -> Passage:
         # Use `setdefault`, not an assignment, so that threads that race here all get the same `Passage`.
         passage: Passage = self._passage or vars(self).setdefault("_passage", Passage(self))
         return passage
@@ -229,7 +229,7 @@ class Job(Record):
             self._signalled.set()
             self._notify()
 
-    def _verdict(self, error: BaseException) -> BaseException:
+    def _attempt_error(self, error: BaseException) -> BaseException:
         """Returns the error that ends the attempt. If the handler was stopped for exceeding `max_run`, the attempt
         fails. After any other stop, the result is normally `Defer(0)`, which returns the job to the queue
         without using up an attempt.

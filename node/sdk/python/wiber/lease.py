@@ -35,11 +35,11 @@ if TYPE_CHECKING:
     from .shift import Shift
 
 #: Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one.
-_EXTEND_SECONDS, _HURRIED_SECONDS = 3, 0.5
+_EXTEND_SECONDS, _RETRY_SECONDS = 3, 0.5
 #: After `max_run`, a handler in a thread has this long to stop.
 _STOP_SECONDS = 5
 #: The same for a process, and after the grace time.
-_LAST_SECONDS = 1
+_SHORT_STOP_SECONDS = 1
 _NO_ROOM_SECONDS = 60
 
 
@@ -136,7 +136,7 @@ class Lease:
     def end_grace(self) -> None:
         if self._running:
             self.job._stop(WorkerStopped("the worker stops, and its grace time is over"))
-            asyncio.get_running_loop().call_later(_LAST_SECONDS, threads.settle, self._running[1], None)
+            asyncio.get_running_loop().call_later(_SHORT_STOP_SECONDS, threads.settle, self._running[1], None)
 
     def watch(self) -> None:
         """Starts the background tasks that extend the deadline and enforce `max_run`. The worker delays this call,
@@ -145,7 +145,7 @@ class Lease:
         if not (self._extending or self.task.done()):
             self._extending = threads.spawn(self._extend())
             if self._running:
-                self._deadline = threads.spawn(self._limit(*self._running))
+                self._deadline = threads.spawn(self._enforce_max_run(*self._running))
 
     async def _may_start(self) -> bool:
         """Returns whether the job can start. A job that spent a long time in transit or waiting for a free slot
@@ -165,7 +165,7 @@ class Lease:
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
                 if not refusals.ends_delivery(error, job.topic):
-                    await asyncio.sleep(_HURRIED_SECONDS)
+                    await asyncio.sleep(_RETRY_SECONDS)
                 elif receipt == self.receipt:
                     break
         return False
@@ -205,7 +205,7 @@ class Lease:
         running.ended.add_done_callback(lambda _: threads.settle(over, None))
         self._running = threads.now(), over
         if self._extending:
-            self._deadline = threads.spawn(self._limit(*self._running))
+            self._deadline = threads.spawn(self._enforce_max_run(*self._running))
         try:
             await over
         finally:
@@ -215,10 +215,10 @@ class Lease:
             if isinstance(self.job.stopped, TimedOut | WorkerStopped):
                 threads.give_up_pools_at_exit()
 
-    async def _limit(self, started: float, over: asyncio.Future[None]) -> None:
+    async def _enforce_max_run(self, started: float, over: asyncio.Future[None]) -> None:
         await asyncio.sleep(started + self.max_run - threads.now())
         self.job._stop(TimedOut(f"the job has run for more than {self.max_run:g} s"))
-        await asyncio.sleep(_LAST_SECONDS if self._shift.pool else _STOP_SECONDS)
+        await asyncio.sleep(_SHORT_STOP_SECONDS if self._shift.pool else _STOP_SECONDS)
         threads.settle(over, None)
 
     async def _abandon(self, running: Running) -> Ended:
@@ -242,7 +242,7 @@ class Lease:
     async def _extend(self) -> None:
         job, waited, expired, late = self.job, 0.0, None, threads.now() - self._taken
         while True:
-            pause = min(_HURRIED_SECONDS, self._timeout / 3)
+            pause = min(_RETRY_SECONDS, self._timeout / 3)
             await asyncio.sleep(pause - late)
             late = 0
             waited, receipt = waited + pause, self.receipt
@@ -278,11 +278,11 @@ class Lease:
         if not (self._running and outline and outline.get("kill_requested")):
             return
         if self._shift.pool:
-            asyncio.get_running_loop().call_later(_LAST_SECONDS, threads.settle, self._running[1], None)
+            asyncio.get_running_loop().call_later(_SHORT_STOP_SECONDS, threads.settle, self._running[1], None)
         else:
             warn_once(f"a job of {self.job.topic} is cancelled, but only a worker with --processes can kill it")
 
-    def _ending(self, result: Encoded | str | None, count: int) -> bytes:
+    def _finish_command(self, result: Encoded | str | None, count: int) -> bytes:
         """Returns the command that ends the job. It announces `count` messages to publish with it, but the caller
         must append those.
         """
@@ -309,7 +309,9 @@ class Lease:
             receipt = self.receipt
             try:
                 await self._cluster.ask(
-                    joined(self._ending(result, len(further)), [message.encode(message.id) for message in further]),
+                    joined(
+                        self._finish_command(result, len(further)), [message.encode(message.id) for message in further]
+                    ),
                     len(further) + 1,
                     needs=needs_of(further),
                     stores=bool(further),
@@ -333,7 +335,7 @@ class Lease:
                 if not waits_since:
                     log.warning("the end of %s waits: %s", self._name, error)
                 waits_since = waits_since or threads.now()
-                await asyncio.sleep(_HURRIED_SECONDS)
+                await asyncio.sleep(_RETRY_SECONDS)
 
     async def _give_back(self, answer: Defer | Failure) -> None:
         queue, receipt, older = self.job.topic, self.receipt, None

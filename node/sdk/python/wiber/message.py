@@ -28,11 +28,11 @@ GROUP = "workers"
 TYPE, RESULT_TTL, JOB_NAME = "content-type", "result-ttl-ms", "job-name"
 JOB_CALL = "job-call"
 #: Masked notes begin with this, which tells them from those of another job.
-_MARK = bytes(6)
+_NOTES_MAGIC = bytes(6)
 MAX_BATCH = 1_000
 #: A content type and a body.
 Encoded = tuple[str, bytes]
-_NO_NAMES = (type(None), bytes, dict, list, tuple, set)
+_INVALID_NAME_TYPES = (type(None), bytes, dict, list, tuple, set)
 _JSON = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 _producers: dict[int, tuple[str, itertools.count[int]]] = {}
 
@@ -49,7 +49,7 @@ def new_id() -> str:
 
 
 def word(value: object, what: str) -> str:
-    if isinstance(value, _NO_NAMES) or not re.fullmatch(r"[^\s\x00-\x1f\x7f-\x9f]{1,256}", str(value)):
+    if isinstance(value, _INVALID_NAME_TYPES) or not re.fullmatch(r"[^\s\x00-\x1f\x7f-\x9f]{1,256}", str(value)):
         raise ValueError(f"{what} has 1 to 256 characters, without white space or control characters: {value!r}")
     return str(value)
 
@@ -61,7 +61,7 @@ def label(text: object, what: str) -> str | None:
     if callable(text):
         raise TypeError(f"{what} is a text, not {text!r}; for a task, write task.name")
     if (
-        isinstance(text, _NO_NAMES)
+        isinstance(text, _INVALID_NAME_TYPES)
         or not re.fullmatch(r"[^\x00-\x1f\x7f-\x9f]+", str(text))
         or len(str(text).encode()) > 256
     ):
@@ -85,7 +85,7 @@ def one_topic(topic: str) -> str:
 
 
 def required(text: object, what: str) -> str:
-    if text == "" or isinstance(text, _NO_NAMES):
+    if text == "" or isinstance(text, _INVALID_NAME_TYPES):
         raise ValueError(f"{what} is a number or a text that is not empty, not {text!r}")
     return quote(str(text), safe="/:=,*>")
 
@@ -198,7 +198,11 @@ def notes_of(job: Message | Record) -> str | None:
     except ValueError:
         # An undecodable header can only be a truncated copy from another job. Ignore it.
         return None
-    return base64.urlsafe_b64encode(text[len(_MARK) :]).decode().rstrip("=") if text.startswith(_MARK) else None
+    return (
+        base64.urlsafe_b64encode(text[len(_NOTES_MAGIC) :]).decode().rstrip("=")
+        if text.startswith(_NOTES_MAGIC)
+        else None
+    )
 
 
 def encoded(data: Any, what: str) -> Encoded:
@@ -351,7 +355,7 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
             # Put the call's metadata (`notes`) into the trace header, the only header that the duplicate check ignores.
             # The caller chose the id, so another producer could send the same job with other metadata or none, and that
             # must still count as a duplicate.
-            text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
+            text = _NOTES_MAGIC + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)
     message = Message(queue, data, **rest)

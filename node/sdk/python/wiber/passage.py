@@ -33,7 +33,7 @@ _PROGRESS_SECONDS = 1
 _HELD_UP_SECONDS = 5
 CURRENT: ContextVar[Job] = ContextVar("wiber.job")
 #: The passage whose sleep was raised in this thread or task.
-_LEFT: ContextVar[Passage] = ContextVar("wiber.left")
+_SLEEP_RAISED: ContextVar[Passage] = ContextVar("wiber.left")
 
 
 def _is_sleep(error: BaseException | None) -> bool:
@@ -65,11 +65,11 @@ class Passage:
         #: The joins that an earlier retry covers. Their errors run the children again, and do not make the job dead.
         self.due_retries: set[str] = set()
         self._names: dict[str, object] = {}
-        self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
+        self._step_ended, self._sleep_lock = asyncio.Event(), asyncio.Lock()
         self._reported: Report | None = None
         self._stored: Report | None = None
         self._reporter: asyncio.Task[None] | None = None
-        self._has_complained = self._is_closed = False
+        self._has_logged_swallowed_sleep = self._is_closed = False
 
     def check(self, is_in_step: bool = False) -> None:
         """Raises if no further step may begin."""
@@ -83,8 +83,8 @@ class Passage:
         if not isinstance(name, str):
             raise TypeError(f"the name of a step is a str, not {name!r}")
         label(name, "the name of a step")
-        if _LEFT.get(None) is self and not _is_sleep(sys.exc_info()[1]):
-            self._complain(None)
+        if _SLEEP_RAISED.get(None) is self and not _is_sleep(sys.exc_info()[1]):
+            self._log_swallowed_sleep(None)
         self.check(is_in_step)
         if self._names.setdefault(name, own := object()) is not own:
             raise ValueError(f"the name {name!r} is used twice in one run; in a loop, add a number or an id to it")
@@ -94,7 +94,7 @@ class Passage:
         except BaseException as error:
             del self._names[name]
             if isinstance(error, Sleeping) and CURRENT.get(None) is self.job:
-                _LEFT.set(self)
+                _SLEEP_RAISED.set(self)
             raise
         finally:
             self.calls.discard(own)
@@ -116,12 +116,12 @@ class Passage:
         returned).
         """
         if isinstance(self.exit, Sleeping) and not (_is_sleep(error) or self.job.stopped):
-            self._complain(error)
+            self._log_swallowed_sleep(error)
         return self.exit or error
 
-    def _complain(self, error: BaseException | None) -> None:
-        if not self._has_complained:
-            self._has_complained = True
+    def _log_swallowed_sleep(self, error: BaseException | None) -> None:
+        if not self._has_logged_swallowed_sleep:
+            self._has_logged_swallowed_sleep = True
             text = "%s sleeps (%s), but its code has swallowed wiber.Sleeping and gone on; let that exception pass"
             logging.getLogger("wiber").error(text, self.job._title, self.exit, exc_info=error)
 
@@ -159,7 +159,7 @@ class Passage:
         return await self.job._link(request)
 
     async def find(self, wanted: Find) -> Any:
-        async with self._sleep_turn:
+        async with self._sleep_lock:
             return await self.ask(wanted)
 
     async def write(self, write: Write) -> Any:
@@ -187,7 +187,7 @@ class Passage:
         """
         if write.may_sleep:
             await self.wait_for_others(write.name)
-        await self._take_turn(lambda: write.may_sleep and self.holds_up(write.name))
+        await self._acquire_sleep_lock(lambda: write.may_sleep and self.holds_up(write.name))
 
         async def decide() -> Any:
             try:
@@ -200,7 +200,7 @@ class Passage:
                     self.warn_of_caught(write.name)
                 return await self.write(write)
             finally:
-                self._sleep_turn.release()
+                self._sleep_lock.release()
 
         return await asyncio.shield(threads.shared(decide()))
 
@@ -220,12 +220,12 @@ class Passage:
         finally:
             warning.cancel()
 
-    async def _take_turn(self, is_busy: Callable[[], object]) -> None:
+    async def _acquire_sleep_lock(self, is_busy: Callable[[], object]) -> None:
         while True:
-            await self._sleep_turn.acquire()
+            await self._sleep_lock.acquire()
             if not is_busy():
                 return
-            self._sleep_turn.release()
+            self._sleep_lock.release()
             self._step_ended.clear()
             await self._step_ended.wait()
 
@@ -252,9 +252,9 @@ class Passage:
         """Called after the handler has ended. Waits for any steps that are still running, and stores the last
         progress report.
         """
-        await self._take_turn(lambda: self.running)
+        await self._acquire_sleep_lock(lambda: self.running)
         self._is_closed = True
-        self._sleep_turn.release()
+        self._sleep_lock.release()
         if self._reporter:
             self._reporter.cancel()
         await self._store_progress(is_last=True)

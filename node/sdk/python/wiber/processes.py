@@ -163,7 +163,7 @@ class Pool:
         self._size, self._max_jobs, self._max_bytes = size, max_jobs, max_bytes
         self._idle: list[_Child] = []
         #: The jobs that wait for a child, the oldest first. The workers' concurrency bounds them.
-        self._turn, self._has_idle, self._closing = asyncio.Lock(), asyncio.Event(), asyncio.Event()
+        self._dispatch_lock, self._has_idle, self._closing = asyncio.Lock(), asyncio.Event(), asyncio.Event()
         self._waiting = 0
         self.turns = Turns(lambda: len(self._idle) - self._waiting) if len(workers) > 1 else None
         self._slots: list[asyncio.Task[None]] = []
@@ -193,7 +193,7 @@ class Pool:
         """
         self._waiting += 1
         try:
-            async with self._turn:
+            async with self._dispatch_lock:
                 while (is_wanted := await may_start()) and not self._idle:
                     self._has_idle.clear()
                     await threads.first_of(self._has_idle.wait(), stopping.wait())
@@ -211,7 +211,7 @@ class Pool:
         failures = 0
         while not self._closing.is_set():
             try:
-                problem = await self._live(_Child())
+                problem = await self._supervise(_Child())
             except OSError as error:
                 problem = str(error)
             failures = failures + 1 if problem else 0
@@ -221,7 +221,7 @@ class Pool:
                 log.warning("a child process has failed to start: %s", problem)
                 await asyncio.sleep(_POLL_SECONDS)
 
-    async def _live(self, child: _Child) -> str | None:
+    async def _supervise(self, child: _Child) -> str | None:
         """Supervises a child process until it ends. If the child ended before it became ready, returns why."""
         is_ready = False
 

@@ -34,7 +34,7 @@ T = TypeVar("T")
 _SENDING: ContextVar[list[ExitStack]] = ContextVar("wiber enqueue")
 
 
-def _swallowed() -> WiberError:
+def _swallowed_error() -> WiberError:
     return WiberError("the enqueue has failed, and middleware has swallowed the error; raise it again there")
 
 
@@ -103,7 +103,7 @@ class Queue(Steering):
         self._tasks: dict[str, Task[..., Any]] = {}
 
     @property
-    def _place(self) -> object:
+    def _queue_identity(self) -> object:
         """Returns a value that is equal for all objects of the same queue in the same cluster."""
         return self.name, self._client and frozenset(self._client._addresses)
 
@@ -125,7 +125,7 @@ class Queue(Steering):
             return self._begin(stacks.pop(), "send", data, options)[0]
         with ExitStack() as stack:
             return self._begin(stack, "create", data, options)[0]
-        raise _swallowed()
+        raise _swallowed_error()
 
     async def aenqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
@@ -133,11 +133,11 @@ class Queue(Steering):
         with ExitStack() as stack:
             message, span = self._to_send(stack, data, options)
             if tx is not None:
-                return self._ahead(message, (await writing.ainsert(tx, [message]))[0], span)
+                return self._unstored_handle(message, (await writing.ainsert(tx, [message]))[0], span)
             if step := self._step():
                 return self._add_to(step, [message], span)[0]
             return await self._store(message, span)
-        raise _swallowed()
+        raise _swallowed_error()
 
     def enqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
@@ -145,11 +145,11 @@ class Queue(Steering):
         with ExitStack() as stack:
             message, span = self._to_send(stack, data, options)
             if tx is not None:
-                return self._ahead(message, writing.insert(tx, [message])[0], span)
+                return self._unstored_handle(message, writing.insert(tx, [message])[0], span)
             if step := self._step():
                 return self._add_to(step, [message], span)[0]
             return self._store_now(message, span)
-        raise _swallowed()
+        raise _swallowed_error()
 
     def _take_tx(self, options: JobOptions) -> object:
         """Removes `tx` from the options and returns it. Returns `None` while a test captures enqueues, so that no
@@ -163,7 +163,7 @@ class Queue(Steering):
         `None` if the step's job uses a different cluster or user than this queue's client.
         """
         step = STEP.get(None)
-        return step if step and step.is_open and step.job._home in (None, self.client._identity) else None
+        return step if step and step.is_open and step.job._client_identity in (None, self.client._identity) else None
 
     def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
         messages, handles = list(map(copy.copy, messages)), []
@@ -171,17 +171,17 @@ class Queue(Steering):
             # Use a random id, because an id from `new_id` could expire before the step commits and stores this message.
             # Those ids are numbered, and once the cluster has forgotten one, it refuses all lower numbers.
             message.id = message.id or os.urandom(12).hex()
-            handles.append(handle := self._ahead(message, message.id, span))
-            handle._step, handle._is_ahead = step, False
+            handles.append(handle := self._unstored_handle(message, message.id, span))
+            handle._step, handle._is_in_outbox = step, False
         step.add(*messages)
         return handles
 
-    def _ahead(self, message: Message, id: str, span: Any = None) -> JobHandle:
+    def _unstored_handle(self, message: Message, id: str, span: Any = None) -> JobHandle:
         """Returns a handle for a job that the cluster has not stored yet, such as a job that is still a row in an
         outbox.
         """
         handle, task = self.job(id), self._tasks.get(message.headers.get(JOB_NAME, ""))
-        handle._is_ahead = True
+        handle._is_in_outbox = True
         if span:
             span.set_attribute(tracing.MESSAGE_ID, id)
         return task._typed(handle) if task else handle
@@ -236,7 +236,7 @@ class Queue(Steering):
         """
         tx, messages = self._take_tx(options), self._messages(jobs, options)
         if tx is not None:
-            return list(map(self._ahead, messages, await writing.ainsert(tx, messages)))
+            return list(map(self._unstored_handle, messages, await writing.ainsert(tx, messages)))
         if step := self._step():
             return self._add_to(step, messages)
         return await self._enqueue_all(messages)
@@ -245,7 +245,7 @@ class Queue(Steering):
         """The plain form of `aenqueue_many`."""
         tx, messages = self._take_tx(options), self._messages(jobs, options)
         if tx is not None:
-            return list(map(self._ahead, messages, writing.insert(tx, messages)))
+            return list(map(self._unstored_handle, messages, writing.insert(tx, messages)))
         if step := self._step():
             return self._add_to(step, messages)
         return blocking(self._enqueue_all)(messages)

@@ -177,7 +177,7 @@ def _shaped(shape: type, fields: JobFields | None) -> Any:
     return fields and {name: fields.get(name) for name in shape.__annotations__}
 
 
-def _shown(fields: JobFields, kind: str = "content_type", text: str = "text", binary: str = "base64") -> Any:
+def _decoded_or_raw(fields: JobFields, kind: str = "content_type", text: str = "text", binary: str = "base64") -> Any:
     try:
         return decoded(fields.get(kind), fields.get(text), fields.get(binary))
     except ValueError:
@@ -195,8 +195,8 @@ def summary_of(job: JobFields) -> JobSummary:
 def record_of(job: JobFields) -> JobRecord:
     return {
         **summary_of(job),
-        "data": _shown(job),
-        "result": _shown(job, "result_type", "result", "result_base64"),
+        "data": _decoded_or_raw(job),
+        "result": _decoded_or_raw(job, "result_type", "result", "result_base64"),
         "steps": [_shaped(StepSummary, step) for step in job.get("steps", ())],
         "parent": _shaped(Parent, job.get("parent")),
         "held_up": job.get("held_up"),
@@ -204,7 +204,7 @@ def record_of(job: JobFields) -> JobRecord:
 
 
 def step_of(step: JobFields) -> StepRecord:
-    return cast(StepRecord, _shaped(StepSummary, step) | {"value": _shown(step)})
+    return cast(StepRecord, _shaped(StepSummary, step) | {"value": _decoded_or_raw(step)})
 
 
 def outcome_of(name: str, job: JobFields) -> Any:

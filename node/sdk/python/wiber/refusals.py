@@ -13,12 +13,12 @@ from .errors import Denied, OutcomeUnknown, Refused, Unavailable, WiberError
 from .message import Message, Record
 
 FULL_DISK = "disk is full"
-_TAKEN = ("id_conflict", "already_stored", "step_refused another message has the id")
+_ID_TAKEN = ("id_conflict", "already_stored", "step_refused another message has the id")
 _NO_ROOM = ("topic_full", "too_many", "needs_", "no_group", "step_refused the open and dead jobs of the cluster")
 
 
 def is_id_taken(error: WiberError) -> bool:
-    return str(error).startswith(_TAKEN)
+    return str(error).startswith(_ID_TAKEN)
 
 
 def lacks_room(error: WiberError) -> bool:
@@ -51,14 +51,14 @@ def leave_out(title: str, messages: list[Message], error: WiberError) -> bool:
     """If `error` says that the id of one of `messages` is already in use, removes that message and logs the
     removal. Returns whether a message was removed.
     """
-    if not (isinstance(error, Refused) and is_id_taken(error)) or (at := _place(messages, error)) is None:
+    if not (isinstance(error, Refused) and is_id_taken(error)) or (at := _refused_index(messages, error)) is None:
         return False
     level = logging.WARNING if error.code == "id_conflict" else logging.INFO
     log.log(level, "%s leaves out a message to %s: %s", title, messages.pop(at).topic, error)
     return True
 
 
-def _place(messages: list[Message], error: Refused) -> int | None:
+def _refused_index(messages: list[Message], error: Refused) -> int | None:
     if error.index is not None:
         return error.index
     if named := re.search(r" \(message (\d+)\)", str(error)):

@@ -37,7 +37,7 @@ def workers_of(tasks: Collection[Task[..., Any]]) -> list[Worker]:
     """Returns a worker for each queue of these tasks."""
     queues: dict[object, list[Task[..., Any]]] = {}
     for task in tasks:
-        queues.setdefault(task.queue._place, []).append(task)
+        queues.setdefault(task.queue._queue_identity, []).append(task)
     return [Worker(own[0].queue, own) for own in queues.values()]
 
 
@@ -45,7 +45,7 @@ def declared_workers() -> list[Worker]:
     """Returns the workers declared with `@queue.worker`, plus one worker for each queue that has tasks."""
     of_tasks = workers_of(DECLARED.values())
     for worker in of_tasks:
-        if any(other.queue._place == worker.queue._place for other in DECORATED):
+        if any(other.queue._queue_identity == worker.queue._queue_identity for other in DECORATED):
             cause = f"the queue {worker.queue.name} has tasks, and a @queue.worker that would take their jobs"
             raise ValueError(f"{cause}; make that a task, or give the tasks another queue")
     return DECORATED + of_tasks

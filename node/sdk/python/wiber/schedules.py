@@ -42,7 +42,7 @@ class Schedule(TypedDict):
     runs: list[ScheduleRun]
 
 
-def _named(name: str) -> str:
+def _check_name(name: str) -> str:
     return word(name, "the name of a schedule")
 
 
@@ -70,7 +70,7 @@ class Schedules:
         job_name = escaped(label(job_name, "the name of a job"), "a name")
         command = line(
             "SCHEDULE",
-            _named(name),
+            _check_name(name),
             *header_options({TYPE: kind}),
             cron=escaped(cron, "a cron expression"),
             key=escaped(key, "a key"),
@@ -87,7 +87,7 @@ class Schedules:
             log.warning("the schedule %s: %s", name, warning)
 
     async def delete(self, name: str) -> None:
-        cluster, name, final = self._cluster, _named(name), ["no_schedule", "no_group"]
+        cluster, name, final = self._cluster, _check_name(name), ["no_schedule", "no_group"]
         has_records = await cluster.has_records(asks_again=True)
         try:
             if has_records or await compat.schedule_owner(cluster, name) == self._queue:
@@ -115,7 +115,7 @@ class Schedules:
             return []
 
     async def steer(self, name: str, **options: object) -> Any:
-        command = line("SCHEDULE", _named(name), queue=self._queue, **options)
+        command = line("SCHEDULE", _check_name(name), queue=self._queue, **options)
         return (await self._cluster.ask(command, changes=True, older=no_older_form)).document
 
     async def run(self, name: str) -> Stored:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _PING_SECONDS = 0.5
 #: A job gets its timers at most this long after its arrival.
 _WATCH_SECONDS = 0.05
-_CRASH_SECONDS = 2
+_CRASH_POLL_SECONDS = 2
 #: After the grace time, a stop waits so long for the handlers to end and for the cluster to take their jobs.
 _LEAVE_SECONDS = 5
 #: Each handler that cannot be stopped and keeps its job takes a connection. With more, the worker ends.
@@ -63,7 +63,7 @@ class Shift:
         #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
         self._max_deliveries: int | None = None
         self._limits = Limits()
-        self._deaths: asyncio.Task[None] | None = None
+        self._crash_watcher: asyncio.Task[None] | None = None
         self._must_rejoin = self._has_rested = False
         self._known_settings: dict[str, Any] = {}
         #: The newest lease of each job.
@@ -160,14 +160,14 @@ class Shift:
         self._max_deliveries = settings.get("max_deliveries") if self.cluster.is_older else None
         self._known_settings = settings
 
-    async def _follow_deaths(self) -> None:
+    async def _watch_crashes(self) -> None:
         while True:
             if not self.cluster.is_older:
-                await report_crashes(self.cluster, self.caller, self._keep)
-            await asyncio.sleep(_CRASH_SECONDS)
+                await report_crashes(self.cluster, self.caller, self._track_task)
+            await asyncio.sleep(_CRASH_POLL_SECONDS)
             await self._learn_limit()
 
-    def _keep(self, task: asyncio.Task[None]) -> None:
+    def _track_task(self, task: asyncio.Task[None]) -> None:
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
 
@@ -239,9 +239,9 @@ class Shift:
                     log.info("the worker of %s has lost its node: %s", self.name, failure)
         finally:
             self.is_joined = False
-            if self._deaths:
-                self._deaths.cancel()
-                self._deaths = None
+            if self._crash_watcher:
+                self._crash_watcher.cancel()
+                self._crash_watcher = None
 
     async def _be_member(self, prepared: str, has_turn: bool) -> None:
         """Connects to a node, joins the queue, and returns when the connection is lost. Returns at once if the
@@ -263,7 +263,7 @@ class Shift:
                 contact.confirm()
                 if self._max_deliveries and self.cluster.is_older:
                     fields.setdefault("last", fields["delivery"] >= self._max_deliveries)
-                lease = self._take(Job(fields), connection, contact.has_stalled())
+                lease = self._accept_delivery(Job(fields), connection, contact.has_stalled())
                 if turns and seat:
                     seat.add(lease)
                     turns.note_job()
@@ -295,7 +295,7 @@ class Shift:
             # count a closed connection as a worker crash.
             connection.on_push, connection.closes_when_silent = take, False
             try:
-                await _unless_silent(connection, work + hold, 2)
+                await _ask_keeping_open(connection, work + hold, 2)
             except NodeFailed as failure:
                 cluster.note_failure(connection, failure)
                 raise
@@ -307,7 +307,7 @@ class Shift:
             if turns and seat:
                 turns.enter(seat)
                 ends.append(seat.has_turn)
-            self._deaths = self._deaths or threads.spawn(self._follow_deaths())
+            self._crash_watcher = self._crash_watcher or threads.spawn(self._watch_crashes())
             try:
                 while not self._must_rejoin:
                     await asyncio.wait(ends, timeout=_PING_SECONDS, return_when=asyncio.FIRST_COMPLETED)
@@ -315,7 +315,7 @@ class Shift:
                     if seat and seat.has_turn.done():
                         self._must_rejoin = self._has_rested = True
                     else:
-                        await _unless_silent(connection, b"PING\n")
+                        await _ask_keeping_open(connection, b"PING\n")
             except NodeFailed as failure:
                 log.info("the worker of %s has lost its node: %s", self.name, failure)
         finally:
@@ -324,13 +324,13 @@ class Shift:
                 turns.leave(seat)
             if not (self.stopping.is_set() or self._must_rejoin):
                 cluster.avoid(connection.address)
-            self._keep(leaving := threads.spawn(self._leave(connection, last_receipt)))
+            self._track_task(leaving := threads.spawn(self._leave(connection, last_receipt)))
             leaving.add_done_callback(lambda _: connection.close())
 
     async def _leave(self, connection: Connection, last_receipt: str | None) -> None:
         """Gives back the jobs that are still in transit, and waits until the running jobs have ended."""
         try:
-            await _unless_silent(connection, line("STOP", self.name, GROUP, after=last_receipt))
+            await _ask_keeping_open(connection, line("STOP", self.name, GROUP, after=last_receipt))
         except (NodeFailed, Refused) as error:
             log.debug("the worker of %s could not leave in order: %s", self.name, error)
         while not connection.closed.done() and connection.leases:
@@ -338,7 +338,7 @@ class Shift:
                 list[asyncio.Future[Any]]([connection.closed, *connection.leases]), return_when=asyncio.FIRST_COMPLETED
             )
 
-    def _take(self, job: Job, connection: Connection, may_be_stale: bool) -> Lease:
+    def _accept_delivery(self, job: Job, connection: Connection, may_be_stale: bool) -> Lease:
         name = job.offset, job.id
         lease = self.leases.get(name)
         if lease and lease.takes_receipts:
@@ -348,7 +348,7 @@ class Shift:
             lease = self.leases[name] = Lease(self, job, connection)
             self.running.add(lease)
             lease.task = threads.spawn(lease.run(may_be_stale))
-            self._keep(lease.task)
+            self._track_task(lease.task)
         connection.leases.add(lease.task)
         lease.task.add_done_callback(connection.leases.discard)
         if not self.watch:
@@ -368,7 +368,7 @@ class Shift:
             del self.leases[name]
 
 
-async def _unless_silent(connection: Connection, commands: bytes, count: int = 1) -> None:
+async def _ask_keeping_open(connection: Connection, commands: bytes, count: int = 1) -> None:
     """Like `Connection.ask`, but does not close the connection if the node does not answer."""
     asking = threads.shared(connection.ask(commands, count))
     while not (await asyncio.wait([asking], timeout=_PING_SECONDS))[0]:

@@ -112,7 +112,7 @@ class Step:
         return self._may_be_stored() or bool(self._outer and self._outer.is_skipped())
 
     def run(self) -> Any:
-        with self._begun():
+        with self._claimed():
             if not (stored := blocking(self._passage.find)(Find("step", self._name))):
                 with self._opened():
                     value = self._function()
@@ -123,7 +123,7 @@ class Step:
             return step_values.load(self.title, self._codec, stored)
 
     async def arun(self) -> Any:
-        with self._begun():
+        with self._claimed():
             if not (stored := await on_loop(self._passage.find)(Find("step", self._name))):
                 with self._opened():
                     value = self._function()
@@ -135,7 +135,7 @@ class Step:
             return step_values.load(self.title, self._codec, stored)
 
     @contextmanager
-    def _begun(self) -> Iterator[None]:
+    def _claimed(self) -> Iterator[None]:
         passage, is_nested = self._passage, self._outer is not None
         with passage.claim(self._name, is_nested):
             passage.running.add(self)
@@ -271,7 +271,7 @@ class Join(_Sleeper):
         return Step(self._passage, f"{self._name}: messages", lambda: STEP.get().add(*messages), None)
 
     def run(self, children: Iterable[Message]) -> Children:
-        with self._begun():
+        with self._claimed():
             if not (stored := self._find()):
                 for child in children:
                     if (piece := self._add(child)) and (stored := self._write(piece)):
@@ -287,7 +287,7 @@ class Join(_Sleeper):
             for child in plain:
                 yield child
 
-        with self._begun():
+        with self._claimed():
             if not (stored := await self._afind()):
                 async for child in children if isinstance(children, AsyncIterable) else each(children):
                     if (piece := self._add(child)) and (stored := await self._awrite(piece)):
@@ -299,7 +299,7 @@ class Join(_Sleeper):
             return self._children(stored)
 
     @contextmanager
-    def _begun(self) -> Iterator[None]:
+    def _claimed(self) -> Iterator[None]:
         with self._passage.claim(self._name):
             self._passage.listing.add(self._name)
             own = _JOIN.set(self)
@@ -319,9 +319,9 @@ class Join(_Sleeper):
         # job to sleep first, and these children must run while it sleeps.
         if self._waits and len(self._passage.calls) > 1:
             if self._piece:
-                yield self._cut(has_more=True)
+                yield self._take_piece(has_more=True)
             self._passage.release(self._name)
-        yield self._cut(has_more=False)
+        yield self._take_piece(has_more=False)
 
     def _add(self, child: Message) -> Write | None:
         """Adds `child` to the current batch of children. If that batch is already full, `child` starts a new one,
@@ -331,12 +331,12 @@ class Join(_Sleeper):
             raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")
         self._passage.job._limits.check(child.body, "a child")
         is_full = len(self._piece) == MAX_BATCH or (self._piece and self._bytes + child.size > PIECE_BYTES)
-        piece = self._cut(has_more=True) if is_full else None
+        piece = self._take_piece(has_more=True) if is_full else None
         self._piece.append(child)
         self._bytes += child.size
         return piece
 
-    def _cut(self, has_more: bool) -> Write:
+    def _take_piece(self, has_more: bool) -> Write:
         options: dict[str, object] = {"from": self._position, "more": has_more, "no_wait": not self._waits}
         piece, self._piece, self._bytes = self._piece, [], 0
         self._position += len(piece)

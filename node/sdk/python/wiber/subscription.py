@@ -96,7 +96,7 @@ class Subscription:
                 raise TimedOut(f"{self._topic} has no new record") from None
         return bool(self._events) or not self._task.done()
 
-    def _tell(self, event: Record | WiberError) -> None:
+    def _push_event(self, event: Record | WiberError) -> None:
         self._events.append(event)
         self._has_news.set()
 
@@ -135,13 +135,13 @@ class Subscription:
                 except Unavailable as error:
                     log.warning("the subscription to %s waits: %s", self._topic, error)
                 except Refused as error:
-                    return self._tell(error)
+                    return self._push_event(error)
 
     async def _connect(self) -> Connection:
         connection = await self._cluster.open()
         try:
             await self._check_origin(connection)
-            connection.on_push = lambda text: self._take(connection, text)
+            connection.on_push = lambda text: self._on_push(connection, text)
             await self._subscribe(connection)
         except BaseException as error:
             connection.close()
@@ -164,7 +164,7 @@ class Subscription:
             oldest = int(str(error).split()[1]) + self._is_pattern
             if oldest <= (self._next or 0) and not self._is_pattern:
                 raise NodeFailed(f"{connection.address}: {error}") from None
-            self._tell(Skipped(f"records of {self._topic} before {oldest} were deleted unread"))
+            self._push_event(Skipped(f"records of {self._topic} before {oldest} were deleted unread"))
             self._next, self._has_skipped = (self._next or 1) if self._is_pattern else oldest, True
             return await self._subscribe(connection)
         self._has_skipped = False
@@ -206,18 +206,20 @@ class Subscription:
 
     def _restart(self, cause: str) -> None:
         self._created = self._seen_index = 0
-        self._tell(Restarted(f"{cause}; earlier offsets may name other records now"))
+        self._push_event(Restarted(f"{cause}; earlier offsets may name other records now"))
 
-    async def _take(self, connection: Connection, text: str) -> None:
+    async def _on_push(self, connection: Connection, text: str) -> None:
         if text.startswith("ENDED "):
             connection.close(text)
         elif text.startswith("DELETED "):
             # Merge consecutive `Skipped` notices, so that they cannot fill the memory.
             if not any(isinstance(last, Skipped) for last in list(self._events)[-1:]):
-                self._tell(Skipped(f"records of {self._topic} after {text.split()[2]} may have been deleted unread"))
+                self._push_event(
+                    Skipped(f"records of {self._topic} after {text.split()[2]} may have been deleted unread")
+                )
         elif text.startswith("RECORD "):
             fields = json.loads(text[7:])
-            self._tell(Record(fields))
+            self._push_event(Record(fields))
             self._next = fields["logical_time" if self._is_pattern else "offset"] + 1
             self._seen_time = max(self._seen_time, fields["corrected_ts"])
             self._seen_index = 0 if self._is_pattern else max(self._seen_index, fields["log_index"])

@@ -154,7 +154,7 @@ class Task(TaskCall[P, T]):
             log.warning("the cron of the task %s enqueues with the priority 0, and not with the task's", self.name)
         self._origin = _module_of(function), function.__qualname__
         add_task(queue._tasks, self)
-        DECLARED[queue.name, self.name, self._origin, queue._place] = self
+        DECLARED[queue.name, self.name, self._origin, queue._queue_identity] = self
         RESULT_LOADERS[queue.name, self.name] = self._load_result
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> T:

@@ -175,7 +175,7 @@ class MadeJob(Job):
                     return self._written[name]
                 return document_of(dump_by_class(f"the step {name}", self.steps[name]))
             case Find("wait", name) if name in self.signals:
-                self._passing().warn_of_caught(name)
+                self._ensure_passage().warn_of_caught(name)
                 state = "timed_out" if self.signals[name] is None else "done"
                 return {"state": state, **document_of(dump_by_class(f"the signal {name}", self.signals[name]))}
             case Find("join", name) if name in self._complete:
@@ -212,7 +212,7 @@ class MadeJob(Job):
             if at == len(listed) and write.name not in self._sealed:
                 listed.append(child)
                 self._list(child)
-            elif at >= len(listed) or _essence(child) != _essence(listed[at]):
+            elif at >= len(listed) or _comparison_key(child) != _comparison_key(listed[at]):
                 raise other
         if write.options["more"]:
             return True
@@ -239,7 +239,7 @@ class MadeJob(Job):
         ]
 
 
-def _essence(child: Message) -> object:
+def _comparison_key(child: Message) -> object:
     return child.topic, child.headers.get(JOB_NAME), child._given.get("key"), child.body
 
 

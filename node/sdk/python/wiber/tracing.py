@@ -102,7 +102,7 @@ class _Span:
 
         try:
             error = None if isinstance(error, Sleeping) else error
-            error = self._job._verdict(error) if self._job and error is not None else error
+            error = self._job._attempt_error(error) if self._job and error is not None else error
             if error is not None and not isinstance(error, Defer):
                 self._span.set_attribute("error.type", type(error).__qualname__)
                 self._span.set_status(trace.StatusCode.ERROR, type(error).__qualname__)

@@ -23,18 +23,18 @@ if TYPE_CHECKING:
     from .lease import Lease
 
 #: A job may wait so long while no child becomes free.
-_PATIENCE_SECONDS = 0.1
+_STALLED_WAIT_SECONDS = 0.1
 #: It may wait so long while children do become free, so that short jobs need no rests. A turn lasts as long.
 _TURN_SECONDS = 0.5
 #: A job of a queue with a rate may wait so long.
-_RATED_SECONDS = 5
+_RATE_LIMITED_WAIT_SECONDS = 5
 #: A queue that has its turn holds up the next one for at most so long: until it has joined, and then until its jobs come.
 _JOIN_SECONDS, _ARRIVAL_SECONDS = 1, 0.01
 #: By then, a job's lease has learnt that its child has ended it.
 _SETTLE_SECONDS = 0.001
 
 
-def _places(concurrency: int, running: set[Lease]) -> int:
+def _free_capacity(concurrency: int, running: set[Lease]) -> int:
     """Returns how many more jobs the worker can accept from a queue. Jobs whose outcome is already being sent to
     the cluster do not count, because they no longer occupy a child process.
     """
@@ -82,7 +82,7 @@ class Seat:
 
     @property
     def wanted(self) -> int:
-        return _places(self._concurrency, self._running)
+        return _free_capacity(self._concurrency, self._running)
 
     @property
     def room(self) -> int:
@@ -112,18 +112,18 @@ class Turns:
         self._free, self._open, self._resting = free, list[Seat](), list[Seat]()
         self._next_turn = self._freed = 0.0
         #: Whether children become free so often that a job may wait for one.
-        self._is_brisk = False
+        self._has_fast_turnover = False
         self._timer: asyncio.TimerHandle | None = None
 
     def limit(self, concurrency: int, running: set[Lease], settings: dict[str, Any]) -> int:
         """Returns the maximum number of jobs in flight for a queue whose turn has come again."""
         is_alone = not (self._resting or any(of.held for of in self._open))
-        if is_alone and self._is_brisk and not _has_rate(settings):
+        if is_alone and self._has_fast_turnover and not _has_rate(settings):
             # This queue is busy and no other queue is active, so allow its full concurrency. Limiting it to the free
             # child processes would be slow: they become free one by one, and the worker would have to rejoin the queue
             # for each job.
             return concurrency
-        return max(min(self._free(), _places(concurrency, running)), 1)
+        return max(min(self._free(), _free_capacity(concurrency, running)), 1)
 
     def enter(self, seat: Seat) -> None:
         seat.since = threads.now()
@@ -137,12 +137,12 @@ class Turns:
                 seats.remove(seat)
 
     def note_free_child(self) -> None:
-        self._is_brisk, self._freed = threads.now() - self._freed < _PATIENCE_SECONDS, threads.now()
+        self._has_fast_turnover, self._freed = threads.now() - self._freed < _STALLED_WAIT_SECONDS, threads.now()
         is_needed = self._resting or any(of.limit < of._concurrency for of in self._open)
         self.review_in(_SETTLE_SECONDS if is_needed else _ARRIVAL_SECONDS)
 
     def note_job(self) -> None:
-        self.review_in(0 if any(of.is_scarce for of in self._open) else _PATIENCE_SECONDS)
+        self.review_in(0 if any(of.is_scarce for of in self._open) else _STALLED_WAIT_SECONDS)
 
     def review_in(self, delay: float) -> None:
         if not self._timer or self._timer.when() > threads.now() + delay:
@@ -152,7 +152,7 @@ class Turns:
 
     def _review(self) -> None:
         self._timer, now = None, threads.now()
-        long_ago, free = now - _PATIENCE_SECONDS, self._free()
+        long_ago, free = now - _STALLED_WAIT_SECONDS, self._free()
         is_stalled, turn_ago = self._freed < long_ago, now - _TURN_SECONDS
         self._rest(lambda of: of.waits_since() < (long_ago if is_stalled else turn_ago))
         if free <= 0:
@@ -160,7 +160,7 @@ class Turns:
                 lambda of: of.has_rate and of.room > 0 and (is_stalled or (of.is_scarce and of.since < long_ago))
             )
         for rested in self._resting:
-            if rested.has_rate and rested.waits_since() < now - _RATED_SECONDS:
+            if rested.has_rate and rested.waits_since() < now - _RATE_LIMITED_WAIT_SECONDS:
                 rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
@@ -178,7 +178,7 @@ class Turns:
                 self._next_turn = now + _JOIN_SECONDS
                 seat.has_turn.set_result(None)
         if self._resting or any(of.held for of in self._open):
-            self.review_in(_ARRIVAL_SECONDS if self._resting and free > 0 else _PATIENCE_SECONDS / 2)
+            self.review_in(_ARRIVAL_SECONDS if self._resting and free > 0 else _STALLED_WAIT_SECONDS / 2)
 
     def _rest(self, must: Callable[[Seat], bool]) -> None:
         for seat in list(filter(must, self._open)):

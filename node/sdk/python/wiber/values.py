@@ -91,7 +91,7 @@ def _text(kind: type, write: Convert, read: Convert) -> Codec:
     return Codec(dump, lambda text: built(kind, read, expect(text, str)))
 
 
-def _moment(kind: Any) -> Codec:
+def _date_or_time(kind: Any) -> Codec:
     def write(value: Any) -> Any:
         if isinstance(value, datetime) and not issubclass(kind, datetime):
             raise Misfit("must be date, not datetime")
@@ -296,7 +296,7 @@ class Compiler:
             if issubclass(kind, Enum):
                 return Codec(lambda value: _plain(expect(value, kind).value), lambda value: built(kind, kind, value))
             if issubclass(kind, (date, time)):
-                return _moment(kind)
+                return _date_or_time(kind)
             if issubclass(kind, (UUID, PurePath)):
                 return _text(kind, str, kind)
             if any(hasattr(kind, mark) for mark in ("__dataclass_fields__", "__required_keys__", "_field_defaults")):

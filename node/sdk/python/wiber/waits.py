@@ -28,7 +28,7 @@ _MAX_WAITS = 65_536
 _PING_SECONDS = 1
 _PAUSE_SECONDS = 0.05
 #: A timeout asks for its job's state, for at most so long. Of many timeouts at once, only the first ones ask.
-_LOOK_SECONDS, _MAX_LOOKS = 0.25, 8
+_STATE_QUERY_SECONDS, _MAX_STATE_QUERIES = 0.25, 8
 
 
 @dataclass
@@ -54,7 +54,7 @@ class Waits:
         self._overflow: Waits | None = None
         self._connection: Connection | None = None
         self._serving: asyncio.Task[None] | None = None
-        self._problem, self._looks = "no node has answered yet", 0
+        self._problem, self._state_queries = "no node has answered yet", 0
 
     async def ended(self, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields:
         """Returns the job's details when the job has ended."""
@@ -100,18 +100,18 @@ class Waits:
     async def _progress(self, job: JobRef) -> str:
         if not (connection := self._connection):
             return self._problem
-        if self._looks >= _MAX_LOOKS:
+        if self._state_queries >= _MAX_STATE_QUERIES:
             return "it has not ended"
-        self._looks += 1
+        self._state_queries += 1
         try:
             asking = connection.ask(f"JOB {job.words(connection.cluster)}\n".encode())
-            return progress_of((await asyncio.wait_for(asking, _LOOK_SECONDS)).document or {})
+            return progress_of((await asyncio.wait_for(asking, _STATE_QUERY_SECONDS)).document or {})
         except (Denied, asyncio.TimeoutError):
             return "it has not ended"
         except (NodeFailed, Refused) as error:
             return str(error)
         finally:
-            self._looks -= 1
+            self._state_queries -= 1
 
     async def _serve(self) -> None:
         while self._pending:
@@ -125,7 +125,7 @@ class Waits:
                 for tag in list(self._pending):
                     self._end(tag, error)
 
-    async def _take(self, text: str) -> None:
+    async def _on_push(self, text: str) -> None:
         _, tag, document = text.split(" ", 2)
         self._end(int(tag), json.loads(document) or {})
 
@@ -133,7 +133,7 @@ class Waits:
         """Sends all pending waits for job results over `connection`, and watches the connection. Raises when it is
         lost.
         """
-        self._connection, connection.on_push = connection, self._take
+        self._connection, connection.on_push = connection, self._on_push
         try:
             for tag, wait in self._pending.items():
                 self._send(connection, tag, wait)

@@ -157,7 +157,11 @@ class Worker:
             return shift
         self._check()
         for other in [shift.worker for shift in _started.copy() if not shift.stopping.is_set()]:
-            if other.queue._place == self.queue._place and other.alive and other._work != self._work:
+            if (
+                other.queue._queue_identity == self.queue._queue_identity
+                and other.alive
+                and other._handler_identity != self._handler_identity
+            ):
                 advice = "each gets any of its jobs; make the functions tasks of one worker, or use two queues"
                 log.warning("the queue %s has two workers with different functions, and %s", self.queue.name, advice)
                 break
@@ -166,7 +170,7 @@ class Worker:
         return shift
 
     @property
-    def _work(self) -> object:
+    def _handler_identity(self) -> object:
         """Returns a key that identifies the worker's tasks or handler code. Used to warn when two workers of one
         queue run different functions.
         """

@@ -120,7 +120,9 @@ def with_django_tasks(workers: list[Worker], queues: str | None) -> list[Worker]
     """Adds or replaces a worker for each queue of Django's tasks."""
     for backend in backends():
         for name in sorted(_queues_of(backend, queues, workers)):
-            plain = next((of for of in workers if of.queue._place == backend.queue(name)._place), None)
+            plain = next(
+                (of for of in workers if of.queue._queue_identity == backend.queue(name)._queue_identity), None
+            )
             if plain and plain._tasks is None:
                 sys.exit(f"wiber: a @queue.worker would take Django's tasks in {name}; give it another queue")
             if not isinstance(plain, DjangoWorker):

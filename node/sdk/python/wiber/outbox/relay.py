@@ -180,7 +180,7 @@ class _Mover:
         #: The rows of the next batch. It shrinks until a refused row is alone, and then grows again.
         self._limit = _MAX_ROWS
         #: The queues that take no jobs at the moment, and when to try each again.
-        self._held: dict[str, float] = {}
+        self._queue_retry_at: dict[str, float] = {}
         #: How many batches in a row have found that another relay had moved the position.
         self.lost_races = 0
 
@@ -257,8 +257,8 @@ class _Mover:
         return len(self._database.run(f"{delete} returning 1"))
 
     def _select(self) -> list[Row]:
-        self._held = {queue: until for queue, until in self._held.items() if until > threads.now()}
-        held = f" and queue not in ({', '.join('?' * len(self._held))})" if self._held else ""
+        self._queue_retry_at = {queue: until for queue, until in self._queue_retry_at.items() if until > threads.now()}
+        held = f" and queue not in ({', '.join('?' * len(self._queue_retry_at))})" if self._queue_retry_at else ""
         # Pass the limit as a subquery to hide it from the query planner, which then follows the index instead of
         # sorting. With a visible limit the planner chooses badly, because the table's statistics never anticipate a
         # backlog.
@@ -266,7 +266,7 @@ class _Mover:
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
         query = f"select {', '.join(Row._fields)} from ({sized}) sized where bytes <= {_MAX_BYTES} or place = 1"
-        rows = list(map(Row._make, self._database.run(f"{query} order by seq", *self._held)))
+        rows = list(map(Row._make, self._database.run(f"{query} order by seq", *self._queue_retry_at)))
         ids = set[str]()
         for at, row in enumerate(rows):
             # End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot
@@ -303,7 +303,7 @@ class _Mover:
         elif _PERMANENT.fullmatch(error.code):
             self._set_aside(row, str(error))
         else:
-            self._held[row.queue] = threads.now() + _PAUSE_SECONDS
+            self._queue_retry_at[row.queue] = threads.now() + _PAUSE_SECONDS
             self._reports.say(
                 f"held {row.queue}", f"the jobs of {row.queue} wait in the outbox, from row {row.seq} on: {error}"
             )

@@ -40,15 +40,15 @@ def schema(dialect: Dialect = "postgresql") -> list[str]:
 def first_state(dialect: Dialect) -> str:
     return (
         "insert into wiber_outbox_state (one, identity, served_ms) "
-        f"values (1, {_random(dialect)}, {NOW_MS[dialect]}) on conflict do nothing"
+        f"values (1, {_random_id_sql(dialect)}, {NOW_MS[dialect]}) on conflict do nothing"
     )
 
 
-def _random(dialect: Dialect) -> str:
+def _random_id_sql(dialect: Dialect) -> str:
     return "lower(hex(randomblob(16)))" if dialect == "sqlite" else "cast(gen_random_uuid() as text)"
 
 
-def _creation(dialect: Dialect) -> list[str]:
+def _create_statements(dialect: Dialect) -> list[str]:
     if dialect == "sqlite":
         return schema(dialect)
     # Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough. It fails
@@ -59,7 +59,7 @@ def _creation(dialect: Dialect) -> list[str]:
 
 
 @contextmanager
-def _joined(connection: object) -> Iterator[Database]:
+def _in_transaction(connection: object) -> Iterator[Database]:
     """Joins the caller's transaction. If the caller has none, no transaction is left open afterwards."""
     database = database_of(connection)
     owes_commit = database.owes_commit() and not database.is_async
@@ -75,8 +75,8 @@ def _joined(connection: object) -> Iterator[Database]:
 
 def create_table(connection: object) -> None:
     """Creates `wiber_outbox` and `wiber_outbox_state` if they are missing. Commits, unless a transaction is open."""
-    with _joined(connection) as database:
-        for statement in _creation(database.dialect):
+    with _in_transaction(connection) as database:
+        for statement in _create_statements(database.dialect):
             database.run(statement)
 
 
@@ -84,7 +84,7 @@ async def acreate_table(connection: object) -> None:
     """The form of `create_table` for an async connection."""
     database = database_of(connection)
     owes_commit = database.owes_commit()
-    for statement in _creation(database.dialect):
+    for statement in _create_statements(database.dialect):
         await database.arun(statement)
     if owes_commit and (committing := database.connection.commit()):
         await committing
@@ -106,7 +106,7 @@ class Status:
 
 def status(connection: object) -> Status:
     """Returns the state of the outbox, for a health check. It needs no cluster."""
-    with _joined(connection) as database:
+    with _in_transaction(connection) as database:
         [(waiting, lag_ms, set_aside, unserved_ms)] = database.run(
             "select count(*), NOW_MS - min(created_ms), (select count(*) from wiber_outbox where error is not null), "
             f"(select NOW_MS - served_ms from wiber_outbox_state) from wiber_outbox where {WAITING}",
@@ -118,8 +118,8 @@ def renew_identity(connection: object) -> None:
     """Gives the outbox in a copied database a new identity, so that it is independent of the original outbox. Call
     it before a relay serves the copy.
     """
-    with _joined(connection) as database:
-        database.run(f"update wiber_outbox_state set identity = {_random(database.dialect)}, cluster = null")
+    with _in_transaction(connection) as database:
+        database.run(f"update wiber_outbox_state set identity = {_random_id_sql(database.dialect)}, cluster = null")
 
 
 def resume(connection: object, since: datetime | None, *, client: Client | None = None) -> int:
@@ -134,7 +134,7 @@ def resume(connection: object, since: datetime | None, *, client: Client | None 
         raise TypeError(f"since is a datetime or None, not {since!r}")
     cluster = (client or default_client())._cluster
     blocking(cluster.ask)(b"PING\n", reads=True)
-    with _joined(connection) as database:
+    with _in_transaction(connection) as database:
         again = since and database.run(
             "update wiber_outbox set relayed_ms = null where relayed_ms >= ? "
             "and (select cluster from wiber_outbox_state) <> ? returning 1",
