@@ -9,7 +9,7 @@ import { asInvalid } from "./finality.js";
 import { MAX_BATCH, type Message } from "./message.js";
 
 /** The default of `limits.max_message`, and its highest value. */
-export const [USUAL_MESSAGE_BYTES, LARGEST_MESSAGE_BYTES] = [1 << 20, 8 << 20];
+export const [DEFAULT_MAX_MESSAGE_BYTES, LARGEST_MESSAGE_BYTES] = [1 << 20, 8 << 20];
 
 /** A message, and the id that it is sent with. */
 export interface Part {
@@ -46,8 +46,8 @@ export class Batch {
   add(parts: Part[]): void {
     for (const { message } of parts)
       checkSize(`a message to ${message.topic}`, message.bodyBytes, this.maxMessageBytes);
-    if (this.parts.length + parts.length > this.maxCount) throw this.#overfilled(`${this.maxCount} messages`);
-    this.#take(bytesOf(parts));
+    if (this.parts.length + parts.length > this.maxCount) throw this.#tooLargeError(`${this.maxCount} messages`);
+    this.#reserveBytes(bytesOf(parts));
     this.parts.push(...parts);
   }
 
@@ -58,16 +58,16 @@ export class Batch {
 
   addValue(bytes: number): void {
     checkSize(`the value of ${this.owner}`, bytes, this.maxMessageBytes);
-    this.#take(bytes);
+    this.#reserveBytes(bytes);
   }
 
-  #take(bytes: number): void {
-    const maxBytes = USUAL_MESSAGE_BYTES + Math.max(this.maxMessageBytes, USUAL_MESSAGE_BYTES);
-    if (this.#bytes + bytes > maxBytes) throw this.#overfilled(`${maxBytes} bytes`);
+  #reserveBytes(bytes: number): void {
+    const maxBytes = DEFAULT_MAX_MESSAGE_BYTES + Math.max(this.maxMessageBytes, DEFAULT_MAX_MESSAGE_BYTES);
+    if (this.#bytes + bytes > maxBytes) throw this.#tooLargeError(`${maxBytes} bytes`);
     this.#bytes += bytes;
   }
 
-  #overfilled(limit: string): unknown {
+  #tooLargeError(limit: string): unknown {
     const wayOut = "for more jobs, use job.join(name, messages, { wait: false })";
     return asInvalid(new TooLarge(`too_large: ${this.owner} stores at most ${limit}; ${wayOut}`));
   }

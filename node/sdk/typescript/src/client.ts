@@ -17,7 +17,7 @@ export const VARIABLES = ["WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PAS
  * @internal The cluster that a test has set up for itself. While it is set, every client connects to it instead of
  * to its own addresses.
  */
-export const standIn = shared<{ cluster?: Cluster }>("standIn", {});
+export const clusterOverride = shared<{ cluster?: Cluster }>("standIn", {});
 const DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103";
 
 export interface ClientOptions {
@@ -82,7 +82,7 @@ export class Client {
 
   /** @internal */
   get cluster(): Cluster {
-    return standIn.cluster ?? this.#own;
+    return clusterOverride.cluster ?? this.#own;
   }
 
   /** Stores a message once, and resolves when a majority has it on disk. */

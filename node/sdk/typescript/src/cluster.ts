@@ -29,7 +29,7 @@ export const DENIED_MS = 30_000;
  */
 const STRANDED_MS = 300_000;
 /** How often a producer checks that its queue still exists, if it sends jobs with `PUBLISH`. */
-const TRUST_MS = 100;
+const QUEUE_RECHECK_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
 
@@ -45,7 +45,7 @@ export function needsUpgrade(what: string): Refused {
  * Returns the member addresses listed in `error`. A node that was removed from the cluster lists them when it
  * refuses a client.
  */
-function referred(error: unknown): string[] {
+function membersInRefusal(error: unknown): string[] {
   return /; last known members: ([^\s;]+)/.exec(String(error))?.[1]?.split(",") ?? [];
 }
 
@@ -56,7 +56,7 @@ interface Attempts {
   reasons?: Set<string>;
 }
 
-export interface Asking {
+export interface AskOptions {
   /** The number of final lines. */
   count?: number;
   /**
@@ -119,13 +119,13 @@ export class Cluster {
   readonly #connections = new Set<Connection>();
   #link: Connection | undefined;
   #opening: Promise<Connection> | undefined;
-  #census: Promise<void> | undefined;
+  #clusterChoice: Promise<void> | undefined;
   readonly #access: Access;
   /**
    * The names of the lost connections: each has sent a change that got no answer. The set stays small, because
    * these connections are revoked before the next change.
    */
-  readonly #lost = new Set<string>();
+  readonly #connectionsToRevoke = new Set<string>();
 
   constructor(
     private readonly given: string[],
@@ -180,7 +180,7 @@ export class Cluster {
    * Sends commands and retries them after a node failure, so they must be safe to repeat. If `commands` is a
    * function, it is called with the id of the receiving cluster.
    */
-  async ask(commands: Commands | ((cluster: string) => string), asking: Asking = {}): Promise<Answer> {
+  async ask(commands: Commands | ((cluster: string) => string), asking: AskOptions = {}): Promise<Answer> {
     refuseWhileCapturing();
     const attempts = { beganMs: performance.now(), count: 0 };
     const isRead = () => asking.reads || (typeof commands === "string" && READS.test(commands));
@@ -200,7 +200,7 @@ export class Cluster {
             await link.askFormat();
             if (!link.hasRecords) throw needsUpgrade("this call, or one of its options,");
           }
-          if (this.#lost.size > 0 && !isRead()) await this.revokeLost(link);
+          if (this.#connectionsToRevoke.size > 0 && !isRead()) await this.revokeLost(link);
           isSent = true;
           if (older) return await link.ask(...older);
           return await link.ask(typeof commands === "function" ? commands(link.cluster) : commands, asking.count);
@@ -230,8 +230,8 @@ export class Cluster {
    * Declares the queues that a request needs, and returns the shared connection. Usually the queues are already
    * declared and the connection is open, so no promise is needed.
    */
-  #linkFor({ needs = [], stores, until }: Asking): Connection | Promise<Connection> {
-    const trustMs = stores && this.isOlder ? TRUST_MS : undefined;
+  #linkFor({ needs = [], stores, until }: AskOptions): Connection | Promise<Connection> {
+    const trustMs = stores && this.isOlder ? QUEUE_RECHECK_MS : undefined;
     const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs, until));
     if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
     const prepare = async () => {
@@ -250,7 +250,8 @@ export class Cluster {
    * sends its next change, it tells the cluster to refuse all commands from that connection.
    */
   noteFailure(connection: Connection, error: unknown): void {
-    if (error instanceof NodeFailed && error.mayBeDone && connection.name) this.#lost.add(connection.name);
+    if (error instanceof NodeFailed && error.mayBeDone && connection.name)
+      this.#connectionsToRevoke.add(connection.name);
   }
 
   /**
@@ -259,7 +260,7 @@ export class Cluster {
    */
   async revokeLost(via: Connection): Promise<void> {
     const revoke = async () => {
-      const names = [...this.#lost].slice(0, MAX_REVOKED_NAMES);
+      const names = [...this.#connectionsToRevoke].slice(0, MAX_REVOKED_NAMES);
       try {
         await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
@@ -269,9 +270,9 @@ export class Cluster {
       } finally {
         via.revoking = undefined;
       }
-      for (const name of names) this.#lost.delete(name);
+      for (const name of names) this.#connectionsToRevoke.delete(name);
     };
-    while (this.#lost.size > 0) {
+    while (this.#connectionsToRevoke.size > 0) {
       via.revoking ??= revoke();
       await via.revoking;
     }
@@ -306,7 +307,7 @@ export class Cluster {
 
   /** Makes one attempt to open a connection that is not shared. */
   async open(asksFormat = false): Promise<Connection> {
-    if (!this.id) await this.#countVotes();
+    if (!this.id) await this.#identifyCluster();
     return this.#openAt(this.#next, asksFormat, this.given.length > 1);
   }
 
@@ -319,7 +320,7 @@ export class Cluster {
     let connection: Connection | undefined;
     try {
       connection = await this.#access.open(address);
-      if (connection.cluster !== this.id) await this.#countVotes();
+      if (connection.cluster !== this.id) await this.#identifyCluster();
       if (connection.cluster !== this.id) {
         this.#strandedMs = [this.#strandedMs?.[0] ?? performance.now(), performance.now()];
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
@@ -330,11 +331,11 @@ export class Cluster {
       if (prefersLeader) leader = (await connection.askIfKnown("LEADER\n"))?.document();
     } catch (error) {
       connection?.close();
-      await this.#learn(referred(error));
+      await this.#addMemberAddresses(membersInRefusal(error));
       this.avoid(address);
-      // This node refused the client, so ask all nodes. `#countVotes` throws `Denied` if none of them accepts the
+      // This node refused the client, so ask all nodes. `#identifyCluster` throws `Denied` if none of them accepts the
       // client.
-      if (error instanceof Refused) await this.#countVotes();
+      if (error instanceof Refused) await this.#identifyCluster();
       throw new NodeFailed((error as Error).message);
     }
     if (leader && leader !== this.#avoided && this.given.includes(leader)) {
@@ -347,7 +348,7 @@ export class Cluster {
       });
     }
     // Learn the members here, because a client that only subscribes has no shared connection that would track them.
-    if (!asksFormat) void this.#learn(connection.members);
+    if (!asksFormat) void this.#addMemberAddresses(connection.members);
     this.#connections.add(connection);
     connection.closed.listen(() => this.#connections.delete(connection));
     return connection;
@@ -393,47 +394,47 @@ export class Cluster {
       while (!link.isRetired) {
         this.#addresses = this.#addresses.filter((known) => [...this.given, ...link.members].includes(known));
         this.#members = link.members;
-        await this.#learn(link.members);
+        await this.#addMemberAddresses(link.members);
         await link.closed.wait(REFRESH_MS, false);
         await link.askMembers();
         if (!link.hasRecords)
           await link.askFormat().catch((error) => log.info(`cannot ask for the log format: ${error}`));
-        if (!this.#hasMajority) await this.#countVotes();
+        if (!this.#hasMajority) await this.#identifyCluster();
       }
     } catch (error) {
       link.close((error as Error).message);
-      await this.#learn(referred(error));
+      await this.#addMemberAddresses(membersInRefusal(error));
     }
   }
 
   /** Adds each of `addresses` to the known addresses if its node belongs to this cluster. */
-  async #learn(addresses: string[]): Promise<void> {
+  async #addMemberAddresses(addresses: string[]): Promise<void> {
     const learn = async (address: string) => {
-      const vote = await this.#vote(address);
+      const vote = await this.#probeNode(address);
       if (vote instanceof Connection && vote.cluster === this.id)
         this.#addresses = [...new Set([...this.#addresses, address])];
     };
     await Promise.all(addresses.filter((address) => !this.#addresses.includes(address)).map(learn));
   }
 
-  async #vote(address: string): Promise<Connection | Error> {
+  async #probeNode(address: string): Promise<Connection | Error> {
     const vote = await this.#access.open(address).catch((error: Error) => error);
     if (vote instanceof Connection) vote.close();
     return vote;
   }
 
-  #countVotes(): Promise<void> {
-    this.#census ??= this.#chooseCluster().finally(() => {
-      this.#census = undefined;
+  #identifyCluster(): Promise<void> {
+    this.#clusterChoice ??= this.#chooseCluster().finally(() => {
+      this.#clusterChoice = undefined;
     });
-    return this.#census;
+    return this.#clusterChoice;
   }
 
   async #chooseCluster(): Promise<void> {
     const [voters, votes, errors] = [this.#addresses, [] as Connection[], [] as Error[]];
     const winner = await new Promise<Connection | undefined>((decide) => {
       const count = async (address: string) => {
-        const vote = await this.#vote(address);
+        const vote = await this.#probeNode(address);
         if (!(vote instanceof Connection)) return errors.push(vote);
         votes.push(vote);
         if (2 * votes.filter((other) => other.cluster === vote.cluster).length > voters.length) decide(vote);

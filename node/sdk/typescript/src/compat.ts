@@ -11,8 +11,8 @@ import { escaped, GROUP, line, newId } from "./line.js";
 import { log } from "./log.js";
 import { type Encoded, type Fields, joined, Message, RESULT_TTL, typeOf } from "./message.js";
 import type { ListedJob } from "./queue.js";
-import { type JobFields, type JobRef, type JobState, progressOf } from "./records.js";
-import { Latch, Places } from "./time.js";
+import { describeState, type JobFields, type JobRef, type JobState } from "./records.js";
+import { Latch, Semaphore } from "./time.js";
 import { timedOut } from "./waits.js";
 
 const [RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR] = ["job-group", "job-offset", "result-error"] as const;
@@ -21,7 +21,7 @@ const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
  * For each client, limits how many waits for jobs can poll at the same time. Thousands of waits would otherwise
  * delay the client's other requests.
  */
-const turns = new WeakMap<Cluster, Places>();
+const pollSemaphores = new WeakMap<Cluster, Semaphore>();
 
 /**
  * Builds a request from the command `first`, followed by one `PUBLISH` per message. Returns `undefined` if a job
@@ -95,7 +95,7 @@ export function failure({ topic, receipt }: Fields, text: string, rejects: boole
 }
 
 /** Returns the job as the queue lists it, or nothing. */
-export async function look(cluster: Cluster, job: JobRef): Promise<Partial<ListedJob & { dead_offset: number }>> {
+export async function findJob(cluster: Cluster, job: JobRef): Promise<Partial<ListedJob & { dead_offset: number }>> {
   for (let before: number | undefined; ; ) {
     if (job.offset === undefined || job.cluster !== cluster.id) {
       const answer = await cluster.ask(line(["FIND", job.queue, job.id], { before }));
@@ -121,13 +121,13 @@ export function poll(
   isAhead: boolean,
   timeoutMs: number | undefined,
 ): Promise<JobFields | undefined> {
-  const [over, began, places] = [new Latch(), performance.now(), turns.get(cluster) ?? new Places(4)];
-  turns.set(cluster, places);
+  const [over, began, permits] = [new Latch(), performance.now(), pollSemaphores.get(cluster) ?? new Semaphore(4)];
+  pollSemaphores.set(cluster, permits);
   let known = "no node has answered yet";
   const ended = async () => {
     if (over.isSet) return undefined;
-    const listed = await look(cluster, job);
-    known = progressOf(listed);
+    const listed = await findJob(cluster, job);
+    known = describeState(listed);
     // Also keep waiting for a lost job that still has a worker. It was deleted while it ran, and its worker can still
     // finish it.
     if (OPEN.includes(listed.state) || (listed.state === "lost" && listed.worker)) return undefined;
@@ -137,7 +137,7 @@ export function poll(
   const repeat = async () => {
     do {
       try {
-        const found = await places.during(ended);
+        const found = await permits.during(ended);
         if (found || !cluster.isOlder) return found;
       } catch (error) {
         if (error instanceof Denied && (await cluster.hasRecords(true))) return undefined;
@@ -165,7 +165,7 @@ async function withResult(cluster: Cluster, job: JobRef, listed: JobFields): Pro
 }
 
 export async function cancel(cluster: Cluster, job: JobRef): Promise<boolean> {
-  let { state } = await look(cluster, job);
+  let { state } = await findJob(cluster, job);
   if (state === "delayed") {
     try {
       const command = line(["CANCEL", job.queue, job.id], { id: newId() });
@@ -173,18 +173,18 @@ export async function cancel(cluster: Cluster, job: JobRef): Promise<boolean> {
     } catch (error) {
       if (codeOf(error) !== "not_delayed") throw error;
     }
-    state = (await look(cluster, job)).state;
+    state = (await findJob(cluster, job)).state;
   }
   if ((OPEN.includes(state) || state === "dead") && job.offset) {
     const command = line(["CANCEL", job.queue, GROUP], { offsets: job.offset });
     if ((await cluster.ask(command, { changes: true, cluster: job.cluster })).document()) return true;
-    state = (await look(cluster, job)).state;
+    state = (await findJob(cluster, job)).state;
   }
   return state === "cancelled";
 }
 
 export async function retry(cluster: Cluster, job: JobRef): Promise<boolean> {
-  const { state, dead_offset } = await look(cluster, job);
+  const { state, dead_offset } = await findJob(cluster, job);
   const ask = (verb: string, offsets: number | undefined) =>
     cluster.ask(line([verb, job.queue, GROUP], { offsets }), { changes: true, cluster: job.cluster });
   if (state === "delayed") throw needsUpgrade("running a delayed job now");

@@ -14,7 +14,7 @@ import { Latch } from "./time.js";
  * loop is blocked, so a blocked loop does not make the node look unresponsive.
  */
 const TICK_MS = 250;
-export const PATIENT_TICKS = 8;
+export const MAX_SILENT_TICKS = 8;
 const BYTES_PER_TICK = 25_000;
 const MAX_LINE_LENGTH = 32 << 20;
 /**
@@ -287,7 +287,7 @@ export class Connection {
         if (rest.length > MAX_LINE_LENGTH) return this.close("a line is too long");
         for (const text of lines) {
           if (this.closed.isSet) return;
-          const pushing = this.#take(text);
+          const pushing = this.#handleLine(text);
           this.#isPushing = pushing !== undefined;
           if (pushing) await pushing;
           this.#isPushing = false;
@@ -305,7 +305,7 @@ export class Connection {
     }
   }
 
-  #take(text: string): Promise<void> | undefined {
+  #handleLine(text: string): Promise<void> | undefined {
     if (this.onPush && /^(RECORD|LIVE|LAG|ENDED|JOBEND|SKIPPED|DELETED) /.test(text)) return this.onPush(text);
     const first = this.#first;
     if (!first) {
@@ -333,7 +333,7 @@ export class Connection {
   #tick(): void {
     const first = this.#first;
     this.silentTicks = first && !this.#isPushing ? this.silentTicks + 1 : 0;
-    if (this.closesWhenSilent && this.silentTicks > PATIENT_TICKS + (first?.bytes ?? 0) / BYTES_PER_TICK)
+    if (this.closesWhenSilent && this.silentTicks > MAX_SILENT_TICKS + (first?.bytes ?? 0) / BYTES_PER_TICK)
       this.close("no answer");
     if (this.isRetired && !first) this.close();
   }

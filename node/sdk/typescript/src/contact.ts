@@ -11,7 +11,7 @@ import { GROUP, line } from "./line.js";
  * The minimum time between two confirmations that jobs have arrived. More frequent ones are unnecessary, because a
  * confirmation also covers every job that the node delivers within 5 ms of it.
  */
-const CONFIRMED_MS = 4;
+const CONFIRM_INTERVAL_MS = 4;
 /**
  * A worker counts as stalled if its event loop has not run for this long. The value lies between two bounds: a
  * healthy loop runs at least every 0.5 s to send pings, and the node waits at least 2 s before it takes back an
@@ -33,10 +33,10 @@ export function ageMs([monotonicMs, dateMs]: Moment): number {
   return Math.max(performance.now() - monotonicMs, Date.now() - dateMs);
 }
 
-export class Contact {
+export class DeliveryConfirmer {
   #confirmedMs = Number.NEGATIVE_INFINITY;
-  #doubtsUntilMs = 0;
-  #ran = moment();
+  #stalledUntilMs = 0;
+  #lastStallCheck = moment();
 
   constructor(
     private readonly connection: Connection,
@@ -49,7 +49,7 @@ export class Contact {
    */
   confirm(): Promise<void> | undefined {
     const nowMs = performance.now();
-    if (nowMs - this.#confirmedMs < CONFIRMED_MS) return undefined;
+    if (nowMs - this.#confirmedMs < CONFIRM_INTERVAL_MS) return undefined;
     this.#confirmedMs = nowMs;
     return this.connection.tell(line(["TAKEN", this.queue, GROUP]));
   }
@@ -60,8 +60,8 @@ export class Contact {
    */
   hasStalled(): boolean {
     const nowMs = performance.now();
-    if (ageMs(this.#ran) > STALL_MS) this.#doubtsUntilMs = nowMs + STALL_MS;
-    this.#ran = moment();
-    return nowMs < this.#doubtsUntilMs;
+    if (ageMs(this.#lastStallCheck) > STALL_MS) this.#stalledUntilMs = nowMs + STALL_MS;
+    this.#lastStallCheck = moment();
+    return nowMs < this.#stalledUntilMs;
   }
 }

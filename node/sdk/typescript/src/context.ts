@@ -63,7 +63,7 @@ export function withoutSentrySpans<T>(work: () => T): T {
  * Sends an error to Sentry, if the program has started Sentry. Waits until it is sent, because the process may be
  * about to exit.
  */
-export async function track(error: Error, tags: Record<string, string | number | undefined>): Promise<void> {
+export async function reportToSentry(error: Error, tags: Record<string, string | number | undefined>): Promise<void> {
   const scope = sentry()?.getCurrentScope();
   scope?.captureException(error, { mechanism: { type: "wiber", handled: false }, captureContext: { tags } });
   await scope?.getClient()?.flush(FLUSH_MS);

@@ -1,15 +1,15 @@
 /** Reports the last failure of a job: to the log, to Sentry, and to the program's hooks. */
 
 import type { Asker } from "./cluster.js";
-import { inFreshContext, track } from "./context.js";
+import { inFreshContext, reportToSentry } from "./context.js";
 import { asError, described } from "./describe.js";
 import { codeOf, JobCrashed } from "./errors.js";
 import { Job, titleOf } from "./job.js";
-import type { Shift } from "./lease.js";
+import type { WorkerContext } from "./lease.js";
 import { line } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
-import { used } from "./middleware.js";
+import { installedMiddleware } from "./middleware.js";
 import { after, Latch } from "./time.js";
 
 /**
@@ -17,7 +17,7 @@ import { after, Latch } from "./time.js";
  * worker to report a crashed job.
  */
 const HOOKS_MS = 30_000;
-const ASK_MS = 2_000;
+const CRASH_POLL_MS = 2_000;
 
 interface Crashed {
   ticket: number;
@@ -26,13 +26,14 @@ interface Crashed {
   record: Fields;
 }
 
-export async function reportDeath(shift: Shift, job: Job, thrown: unknown): Promise<void> {
+export async function reportDeath(context: WorkerContext, job: Job, thrown: unknown): Promise<void> {
   const [error, title] = [asError(thrown), titleOf(job)];
   log.error(`${title} is dead after attempt ${job.attempt}: ${described(thrown)[0]}`);
   const tags = { "wiber.queue": job.topic, "wiber.job.name": job.name, "wiber.job.id": job.id };
-  const send = (what: Error) => track(what, tags).catch((cause) => log.warn(`cannot report to Sentry: ${cause}`));
+  const send = (what: Error) =>
+    reportToSentry(what, tags).catch((cause) => log.warn(`cannot report to Sentry: ${cause}`));
   const callHooks = async () => {
-    for (const owner of [shift.routeOf(job.name), shift, ...used.all]) {
+    for (const owner of [context.routeOf(job.name), context, ...installedMiddleware.all]) {
       try {
         await owner.onDead?.(job, error);
       } catch (failure) {
@@ -42,7 +43,7 @@ export async function reportDeath(shift: Shift, job: Job, thrown: unknown): Prom
     }
   };
   const late = new Latch();
-  const cancels = [after(HOOKS_MS, () => late.set()), shift.abandoning.listen(() => late.set())];
+  const cancels = [after(HOOKS_MS, () => late.set()), context.abandoning.listen(() => late.set())];
   await late.race(Promise.all([send(error), callHooks()]));
   for (const cancel of cancels) cancel();
   if (late.isSet) log.error(`the onDead hooks of ${title} have not ended in time, so the worker goes on`);
@@ -52,41 +53,41 @@ export async function reportDeath(shift: Shift, job: Job, thrown: unknown): Prom
  * Polls for jobs that are dead because their worker never answered, and reports each of them. Runs until this
  * worker stops.
  */
-export async function reportCrashes(shift: Shift, queue: string): Promise<void> {
-  const { stopping } = shift;
-  const cluster = shift.cluster.until(stopping);
+export async function reportCrashes(context: WorkerContext, queue: string): Promise<void> {
+  const { stopping } = context;
+  const cluster = context.cluster.until(stopping);
   while (!stopping.isSet) {
     try {
-      const crashed = await stopping.race(nextCrashed(shift, cluster, queue));
+      const crashed = await stopping.race(nextCrashed(context, cluster, queue));
       if (crashed) {
-        await inFreshContext(() => reportCrash(shift, crashed));
+        await inFreshContext(() => reportCrash(context, crashed));
         await cluster.ask(line(["CRASHED", queue], { reported: crashed.ticket }), { reads: true });
         continue;
       }
     } catch (error) {
       if (codeOf(error) !== "unknown") log.info(`cannot ask for the crashed jobs of ${queue}: ${error}`);
     }
-    await stopping.wait(ASK_MS);
+    await stopping.wait(CRASH_POLL_MS);
   }
 }
 
-async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise<Crashed | null> {
-  await learnLimit(shift, cluster, queue);
+async function nextCrashed(context: WorkerContext, cluster: Asker, queue: string): Promise<Crashed | null> {
+  await loadMaxDeliveries(context, cluster, queue);
   // Mark `CRASHED` as a read, so that after a failure the client need not have the cluster revoke the connection. This
   // is safe: the command only asks for a crashed job, and a lost or repeated answer does no harm.
-  return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
+  return context.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 
 /**
  * Reads the queue's maximum number of attempts. Before log format 5, some nodes do not mark a job's last attempt,
  * so the worker needs the maximum to recognise that attempt.
  */
-export async function learnLimit(shift: Shift, cluster: Asker, name: string): Promise<void> {
+export async function loadMaxDeliveries(context: WorkerContext, cluster: Asker, name: string): Promise<void> {
   const listed = (await cluster.hasRecords()) ? undefined : await cluster.ask(line(["QUEUES"], { name }));
-  shift.maxDeliveries = listed?.document<{ max_deliveries: number }[]>()[0]?.max_deliveries;
+  context.maxDeliveries = listed?.document<{ max_deliveries: number }[]>()[0]?.max_deliveries;
 }
 
-function reportCrash(shift: Shift, { record, deliveries, reason }: Crashed): Promise<void> {
+function reportCrash(context: WorkerContext, { record, deliveries, reason }: Crashed): Promise<void> {
   const refuse = () => {
     throw new TypeError("a dead job stores no further message or step; use the enqueue of a queue or a task");
   };
@@ -98,5 +99,5 @@ function reportCrash(shift: Shift, { record, deliveries, reason }: Crashed): Pro
     steps: refuse,
   };
   const error = new JobCrashed(`its worker has crashed, timed out or lost its node (${reason})`);
-  return reportDeath(shift, new Job({ ...record, delivery: deliveries }, run), error);
+  return reportDeath(context, new Job({ ...record, delivery: deliveries }, run), error);
 }

@@ -9,7 +9,7 @@ import { inspect, types } from "./builtins.js";
  * A long error text is cut to this many characters from its start and this many from its end, so that it fits in a
  * protocol line. The node shortens the text further.
  */
-export const ERROR_HALF = 32_768;
+export const ERROR_HALF_CHARS = 32_768;
 /** The maximum number of errors to describe. Further causes are left out. */
 const MAX_ERRORS = 10;
 const FACTS = ["code", "errno", "status", "statusCode"];
@@ -27,7 +27,7 @@ function factsOf(value: object, names: string[]): string {
 
 function textOf(error: unknown, seen: Set<unknown>): string {
   if (typeof error === "function") return `the function ${error.name} was thrown`;
-  if (typeof error !== "object" || error === null) return inspect(error, { maxStringLength: ERROR_HALF });
+  if (typeof error !== "object" || error === null) return inspect(error, { maxStringLength: ERROR_HALF_CHARS });
   if (!isError(error)) {
     const facts = factsOf(error, ["name", "message", "error", "reason", ...FACTS]);
     return `an object was thrown, with the keys ${Object.keys(error).slice(0, 20).join(", ")}${facts}`;
@@ -56,7 +56,8 @@ function kindOf(error: unknown): string | undefined {
 export function described(error: unknown): [text: string, kind: string | undefined] {
   try {
     const text = textOf(error, new Set());
-    const cut = text.length > 2 * ERROR_HALF ? `${text.slice(0, ERROR_HALF)}…${text.slice(-ERROR_HALF)}` : text;
+    const cut =
+      text.length > 2 * ERROR_HALF_CHARS ? `${text.slice(0, ERROR_HALF_CHARS)}…${text.slice(-ERROR_HALF_CHARS)}` : text;
     return [cut, kindOf(error)];
   } catch {
     return ["an error whose properties cannot be read", undefined];

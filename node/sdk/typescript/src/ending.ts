@@ -1,11 +1,19 @@
 /** The result of a job, and the command that stores it. */
 
 import { LARGEST_MESSAGE_BYTES } from "./batch.js";
-import { ERROR_HALF } from "./describe.js";
+import { ERROR_HALF_CHARS } from "./describe.js";
 import { type Job, titleOf } from "./job.js";
 import { escaped, GROUP, option } from "./line.js";
 import { log } from "./log.js";
-import { type Commands, type Encoded, encodedFor, encodedWhole, type Fields, framed, RESULT_TTL } from "./message.js";
+import {
+  type Commands,
+  type Encoded,
+  encodedFor,
+  encodedLossless,
+  type Fields,
+  framed,
+  RESULT_TTL,
+} from "./message.js";
 
 /**
  * Encodes the handler's value as the job's result. Returns `undefined` if the job does not ask for a result, and an
@@ -14,14 +22,14 @@ import { type Commands, type Encoded, encodedFor, encodedWhole, type Fields, fra
 export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | string | undefined {
   if (!(RESULT_TTL in job.headers)) return undefined;
   try {
-    const result = isTask ? encodedWhole("result", value) : encodedFor(job.topic, "result", value);
+    const result = isTask ? encodedLossless("result", value) : encodedFor(job.topic, "result", value);
     // Refuse the result here only if it exceeds the highest limit that any node can have. Otherwise send it, and let
     // the node check its configured limit.
     if (Buffer.byteLength(result[1]) <= LARGEST_MESSAGE_BYTES) return result;
     throw new RangeError(`too_large: the value has more than ${LARGEST_MESSAGE_BYTES} bytes`);
   } catch (error) {
     log.warn(`the result of ${titleOf(job)} cannot be stored: ${error}`);
-    return String(error).slice(0, ERROR_HALF) || "the value is no JSON";
+    return String(error).slice(0, ERROR_HALF_CHARS) || "the value is no JSON";
   }
 }
 
@@ -29,7 +37,11 @@ export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | s
  * Returns the command that finishes the job. `count` is the number of messages in the same commit, which the caller
  * must append.
  */
-export function ending({ receipt, topic }: Fields, result: Encoded | string | undefined, count: number): Commands {
+export function finishCommand(
+  { receipt, topic }: Fields,
+  result: Encoded | string | undefined,
+  count: number,
+): Commands {
   if (result === undefined)
     return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;
   const body = Array.isArray(result) ? result[1] : "";

@@ -21,7 +21,7 @@ const invalid = shared("invalid messages", new WeakSet<object>());
  * Errors about invalid stored data. The job is still retried, because a worker with another version of the program
  * could accept the data.
  */
-export const ofOtherVersion = shared("errors of versions", new WeakSet<object>());
+export const retryableDataErrors = shared("errors of versions", new WeakSet<object>());
 
 /** Marks `error` as caused by an invalid message or step value, and returns it. The error's class does not change. */
 export function asInvalid(error: unknown): unknown {
@@ -63,7 +63,7 @@ export function finalityOf(error: unknown): { isFinal: boolean; join: string | u
   const hasFinalCause = causes.some((cause) => marked.has(cause) || cause instanceof TooLarge);
   return {
     isFinal:
-      (error instanceof Reject && !ofOtherVersion.has(error)) ||
+      (error instanceof Reject && !retryableDataErrors.has(error)) ||
       (hasFinalCause && !(error instanceof Retry || error instanceof Defer)),
     join: causes.map((cause) => marked.get(cause)).find(Boolean),
   };

@@ -10,7 +10,7 @@ import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
 import { line, refuseOthers, required, stepName } from "./line.js";
-import { encodedWhole } from "./message.js";
+import { encodedLossless } from "./message.js";
 import {
   allSteps,
   type JobFields,
@@ -18,10 +18,10 @@ import {
   type JobRef,
   type JobState,
   type JobStep,
+  jobArguments,
   outcomeOf,
   recordOf,
   stepOf,
-  wordsOf,
 } from "./records.js";
 import type { Stored } from "./store.js";
 import { Waits } from "./waits.js";
@@ -84,7 +84,7 @@ export class JobHandle<Result = unknown> {
    * retrying. Use `get` to distinguish the two states.
    */
   async state(): Promise<JobState | undefined> {
-    if (!(await this.#cluster.hasRecords())) return (await compat.look(this.#cluster, this.#job)).state;
+    if (!(await this.#cluster.hasRecords())) return (await compat.findJob(this.#cluster, this.#job)).state;
     const state = (await this.#ask(""))?.state;
     return state === "sleeping" ? "retrying" : state;
   }
@@ -149,7 +149,7 @@ export class JobHandle<Result = unknown> {
    * or if this signal was already sent with different data.
    */
   async signal(name: string, data?: unknown): Promise<void> {
-    const [type, body] = encodedWhole("data", data);
+    const [type, body] = encodedLossless("data", data);
     if (Buffer.byteLength(body) > MAX_SIGNAL_BYTES)
       throw new Refused("too_large: a signal has at most 256 KiB; store the data elsewhere, and send its address");
     const bytes = Buffer.from(body).toString("hex").replace(/../g, "%$&") || undefined;
@@ -174,13 +174,13 @@ export class JobHandle<Result = unknown> {
   }
 
   #askSteps<T>(verb: string, options: Record<string, unknown>): Promise<T | null> {
-    return this.#send((cluster) => line([verb, wordsOf(this.#job, cluster, "--id ")], options), verb === "SIGNAL");
+    return this.#send((cluster) => line([verb, jobArguments(this.#job, cluster, "--id ")], options), verb === "SIGNAL");
   }
 
   async #ask(steering: string): Promise<(JobFields & { count?: number }) | null> {
-    const command = (cluster: string) => `JOB ${wordsOf(this.#job, cluster)}${steering}\n`;
+    const command = (cluster: string) => `JOB ${jobArguments(this.#job, cluster)}${steering}\n`;
     const job = await this.#send<JobFields>(command, steering !== "");
-    if (job) this.#keepTo(job);
+    if (job) this.#pinToSerial(job);
     return job;
   }
 
@@ -197,13 +197,13 @@ export class JobHandle<Result = unknown> {
    * Remembers the job's unique serial number and its offset, so that the handle still refers to this job if a later
    * job reuses the id.
    */
-  #keepTo({ serial, offset }: JobFields): void {
+  #pinToSerial({ serial, offset }: JobFields): void {
     if (serial !== undefined && (serial !== this.#job.serial || this.#job.cluster !== this.#cluster.id))
       Object.assign(this.#job, { cluster: this.#cluster.id, serial, offset });
   }
 
   #outcome(job: JobFields): Result {
-    this.#keepTo(job);
+    this.#pinToSerial(job);
     return outcomeOf(`the job ${this.id} of ${this.queue}`, job) as Result;
   }
 }

@@ -6,10 +6,10 @@
 
 import { clearInterval, fs, setInterval } from "./builtins.js";
 
-const LOOK_MS = 250;
+const POLL_MS = 250;
 
 /** Reads `/proc/<pid>/<file>`. Returns "" if the process has ended or the system has no `/proc`. */
-function about(pid: number, file: string): string {
+function readProcFile(pid: number, file: string): string {
   try {
     return fs.readFileSync(`/proc/${pid}/${file}`, "utf8");
   } catch {
@@ -17,7 +17,7 @@ function about(pid: number, file: string): string {
   }
 }
 
-const parentOf = (pid: number) => Number(/^PPid:\s*(\d+)/m.exec(about(pid, "status"))?.[1]);
+const parentOf = (pid: number) => Number(/^PPid:\s*(\d+)/m.exec(readProcFile(pid, "status"))?.[1]);
 
 /** If this process runs in the foreground of an npm script, calls `onEnd` when the script's shell exits. */
 export function watchLauncher(onEnd: () => void): void {
@@ -25,14 +25,14 @@ export function watchLauncher(onEnd: () => void): void {
   // Do not watch a script that starts its program in the background, because that program is meant to outlive the
   // script.
   if (!script || /(?<![&>])&(?!&)|\b(nohup|setsid)\b/.test(script)) return;
-  const child = /\/tsx(\0|\/dist\/cli)/.test(about(process.ppid, "cmdline")) ? process.ppid : process.pid;
+  const child = /\/tsx(\0|\/dist\/cli)/.test(readProcFile(process.ppid, "cmdline")) ? process.ppid : process.pid;
   const shell = parentOf(child);
-  if (!about(shell, "cmdline").includes(`sh\0-c\0${script}`)) return;
+  if (!readProcFile(shell, "cmdline").includes(`sh\0-c\0${script}`)) return;
   const watch = setInterval(() => {
     // Keep watching if the parent is still the shell, or if reading the parent failed (NaN). The read can fail for lack
     // of file descriptors, so a failure does not prove that the shell has exited.
     if ([shell, Number.NaN].includes(parentOf(child))) return;
     clearInterval(watch);
     onEnd();
-  }, LOOK_MS).unref();
+  }, POLL_MS).unref();
 }

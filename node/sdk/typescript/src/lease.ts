@@ -5,14 +5,14 @@
 
 import { Batch } from "./batch.js";
 import { performance } from "./builtins.js";
-import type { Asking, Cluster } from "./cluster.js";
+import type { AskOptions, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
 import { ageMs, type Moment, moment, STALL_MS } from "./contact.js";
 import { inFreshContext } from "./context.js";
 import { reportDeath } from "./deaths.js";
 import { described } from "./describe.js";
-import { ending, resultOf } from "./ending.js";
+import { finishCommand, resultOf } from "./ending.js";
 import {
   codeOf,
   Defer,
@@ -33,11 +33,11 @@ import { escaped, GROUP, line } from "./line.js";
 import { log } from "./log.js";
 import { allReady, type Fields, JOB_NAME, joined, MAX_BATCH, type Message, RESULT_TTL } from "./message.js";
 import { aroundAttempt, type DeadHook } from "./middleware.js";
-import { endsDelivery, isHopeless, lacksRoom, leaveOut } from "./refusals.js";
+import { affectsAllJobs, endsDelivery, isPermanentFailure, leaveOut } from "./refusals.js";
 import type { Route } from "./routes.js";
-import { Stepping } from "./stepping.js";
+import { ClusterStepStore } from "./stepping.js";
 import { Steps } from "./steps.js";
-import { after, Latch, type Places, sleep } from "./time.js";
+import { after, Latch, type Semaphore, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
 
 /**
@@ -45,14 +45,14 @@ import { inConsumerSpan } from "./tracing.js";
  * learns of a cancellation only from the reply to an extension. The urgent interval applies after a node is lost,
  * because the cluster then waits only 6 s for an extension.
  */
-const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
+const [EXTEND_MS, URGENT_EXTEND_MS] = [3_000, 500];
 /** How long a handler has to stop after it exceeds `maxRunMs`, or after its job goes to sleep. */
 const STOP_MS = 5_000;
-const NO_ROOM_MS = 60_000;
+const BLOCKED_FINISH_DELAY_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
 
 /** The interface that a lease uses to access its worker. */
-export interface Shift {
+export interface WorkerContext {
   cluster: Cluster;
   routeOf(name: string | undefined): Route;
   onDead: DeadHook | undefined;
@@ -63,7 +63,7 @@ export interface Shift {
    */
   maxDeliveries: number | undefined;
   maxMessageBytes: number;
-  places: Places;
+  permits: Semaphore;
   /**
    * Stops counting a handler that cannot be stopped as running, so that the next job can start. Calls `giveUp` when
    * the worker ends.
@@ -92,7 +92,7 @@ export class Lease implements Run {
    * Becomes false just before the worker reports a failure or anything else that does not finish the job. The
    * cluster can then redeliver the job at once, and that delivery must start a new run.
    */
-  takesReceipts = true;
+  acceptsRedelivery = true;
   readonly ended = new Latch();
   readonly #taken = moment();
   #isWatched = false;
@@ -110,18 +110,18 @@ export class Lease implements Run {
   readonly #route: Route;
   /** The messages to store in the same commit that finishes the job. Created lazily, like `#steps`. */
   #batch: Batch | undefined;
-  #steps: Steps<Stepping> | undefined;
+  #steps: Steps<ClusterStepStore> | undefined;
   readonly #job: Job;
 
   /** When the job is delivered again, `delivery` and its connection `via` are replaced. */
   constructor(
-    private readonly shift: Shift,
+    private readonly context: WorkerContext,
     public delivery: Fields,
     public via: Connection,
     private readonly onEnd: () => void,
   ) {
     this.#job = new Job(delivery, this);
-    this.#route = shift.routeOf(delivery.headers?.[JOB_NAME]);
+    this.#route = context.routeOf(delivery.headers?.[JOB_NAME]);
   }
 
   get signal(): AbortSignal {
@@ -131,7 +131,7 @@ export class Lease implements Run {
   }
 
   get stopping(): boolean {
-    return this.shift.stopping.isSet;
+    return this.context.stopping.isSet;
   }
 
   get isLastAttempt(): boolean {
@@ -139,7 +139,7 @@ export class Lease implements Run {
     if (last || headers?.["job-max-deliveries"]) return last === true;
     // The job has no attempt limit of its own, for example because a schedule or another program enqueued it. Use the
     // task's or the queue's limit.
-    return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
+    return [this.#route, this.context].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
   }
 
   get isRunning(): boolean {
@@ -147,15 +147,15 @@ export class Lease implements Run {
   }
 
   steps(): Steps {
-    this.#steps ??= new Steps(new Stepping(this.shift, this));
+    this.#steps ??= new Steps(new ClusterStepStore(this.context, this));
     return this.#steps;
   }
 
   add(message: Message): void {
     // Before log format 5, a job's result is an extra message in the batch that finishes the job. Reserve one slot of
     // the batch for the result.
-    const maxCount = MAX_BATCH - Number(this.shift.cluster.isOlder && RESULT_TTL in this.#job.headers);
-    this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
+    const maxCount = MAX_BATCH - Number(this.context.cluster.isOlder && RESULT_TTL in this.#job.headers);
+    this.#batch ??= new Batch("the end of a job", this.context.maxMessageBytes, maxCount);
     if (this.#running) {
       const batch = this.#steps?.batch ?? this.#batch;
       const part = { message, id: message.id };
@@ -184,7 +184,7 @@ export class Lease implements Run {
    * Exception: a handler is left running if it is only cleaning up before a postponed sleep.
    */
   leave(reason: Error): void {
-    this.takesReceipts = false;
+    this.acceptsRedelivery = false;
     const abandon = () => {
       const cleansUp = this.#steps?.store.postponed && this.#steps.lateCalls === 0;
       if (!this.#running || cleansUp) return;
@@ -199,12 +199,12 @@ export class Lease implements Run {
     if (!this.#running) return;
     log.warn(`${this.title} still runs at the end of the grace time, and is told to stop`);
     this.abort(new WorkerStopped("the worker shuts down, and its grace time is over"));
-    this.shift.abandoning.listen(() => this.#running?.end({ error: this.stopReason }));
+    this.context.abandoning.listen(() => this.#running?.end({ error: this.stopReason }));
   }
 
   start(mayBeStale: boolean): void {
     const begin = () => void this.#begin(mayBeStale ? [Number.NEGATIVE_INFINITY, 0] : this.#taken);
-    const turn = this.shift.places.take();
+    const turn = this.context.permits.take();
     if (turn) void turn.then(begin);
     else begin();
   }
@@ -218,13 +218,13 @@ export class Lease implements Run {
     while (ageMs(confirmed) > patienceMs && !(this.stopping || this.stopReason)) {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
-        await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
+        await this.context.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.context.stopping });
         // This confirmation can itself be outdated if the process froze before reading it, so the loop checks its age
         // too. Double the allowed age each time, so that a slow cluster cannot delay the start forever.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
-        if (!endsDelivery(error, topic)) await sleep(HURRIED_MS);
+        if (!endsDelivery(error, topic)) await sleep(URGENT_EXTEND_MS);
         else if (receipt === this.delivery.receipt) this.abort(new JobLost("the job is no longer this worker's"));
       }
     }
@@ -232,7 +232,7 @@ export class Lease implements Run {
   }
 
   #end(): void {
-    this.takesReceipts = false;
+    this.acceptsRedelivery = false;
     this.ended.set();
     this.onEnd();
   }
@@ -243,11 +243,11 @@ export class Lease implements Run {
       const ended = await this.#call();
       this.#running = undefined;
       this.#cancelDeadline?.();
-      if (!this.#isStuck) this.shift.places.leave();
+      if (!this.#isStuck) this.context.permits.leave();
       const store = this.#steps?.store;
       store?.reporter.ended.set();
       if (store?.postponed) {
-        this.takesReceipts = false;
+        this.acceptsRedelivery = false;
         // Put the job to sleep. If the signal has arrived or the child jobs have ended in the meantime, return the job
         // to the queue instead, so that it runs again.
         if (!(await store.fallAsleep())) await this.#giveBack(new Defer(0));
@@ -262,7 +262,7 @@ export class Lease implements Run {
         // pending promise has no stack, but the error from the aborted call does.
         if (this.stopReason instanceof TimedOut && failure.error !== this.stopReason)
           this.stopReason.stack += `\nthe handler has ended with ${described(failure.error)[0]}`;
-        failure = { error: this.#verdictOn(this.stopReason) };
+        failure = { error: this.#errorToReport(this.stopReason) };
       }
       if (failure) await this.#giveBack(failure.error);
     } catch (error) {
@@ -281,7 +281,7 @@ export class Lease implements Run {
    * A timeout (`maxRunMs`) fails the attempt. Any other reason just returns the job to the queue. Exception: after
    * a timeout or a shutdown, if a step could not be stored, that step's error is reported instead.
    */
-  #verdictOn(reason: Error): Error {
+  #errorToReport(reason: Error): Error {
     const [unstored] = this.#steps?.store.unstored.values() ?? [];
     if (reason instanceof TimedOut) return unstored ?? reason;
     return (reason instanceof WorkerStopped && unstored) || new Defer(0);
@@ -289,7 +289,7 @@ export class Lease implements Run {
 
   async #reportLeaving(reason: unknown, ended: Ended): Promise<Failure | undefined> {
     if (!(reason instanceof Sleeping))
-      return reportDeath(this.shift, this.#job, reason).then(() => ({ error: reason }));
+      return reportDeath(this.context, this.#job, reason).then(() => ({ error: reason }));
     let dropped = "value" in ended ? "Its result is ignored" : this.#steps?.lateCalls && "A further step has not run";
     if ("error" in ended && ended.error !== reason) dropped = `This error is ignored: ${described(ended.error)[0]}`;
     if (dropped)
@@ -307,14 +307,14 @@ export class Lease implements Run {
   watch(): void {
     if (this.#isWatched) return;
     this.#isWatched = true;
-    const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
+    const pauseMs = Math.min(URGENT_EXTEND_MS, this.delivery.ack_timeout_ms / 3);
     const leftMs = Math.max(Math.ceil(this.#taken[0] + pauseMs - performance.now()), 0);
     this.ended.listen(after(leftMs, () => void this.#extend(pauseMs)));
     this.#setDeadline();
   }
 
   #setDeadline(): void {
-    const [running, maxRunMs] = [this.#running, this.#route.maxRunMs ?? this.shift.maxRunMs];
+    const [running, maxRunMs] = [this.#running, this.#route.maxRunMs ?? this.context.maxRunMs];
     if (!running) return;
     this.#cancelDeadline = after(Math.max(Math.ceil(running.startedMs + maxRunMs - performance.now()), 0), () => {
       this.abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
@@ -329,12 +329,12 @@ export class Lease implements Run {
    * alongside the handler. The handler then merely stops counting towards the worker's concurrency.
    */
   async #abandon(): Promise<void> {
-    const { cluster, stopping } = this.shift;
+    const { cluster, stopping } = this.context;
     const end = () => this.#running?.end({ error: this.stopReason });
     if (!((await excludesOthers(cluster.until(stopping), this.delivery)) && this.#running)) return end();
     log.error(`${this.title} ignores job.signal, and keeps its key or unique name until it or its worker ends`);
     this.#isStuck = true;
-    this.shift.replace(this.ended, end);
+    this.context.replace(this.ended, end);
   }
 
   #call(): Promise<Ended> {
@@ -355,7 +355,7 @@ export class Lease implements Run {
   }
 
   /** Stores the steps and the progress report that are still pending when the handler ends. */
-  async #settle(steps: Steps<Stepping>, ended: Ended): Promise<Ended> {
+  async #settle(steps: Steps<ClusterStepStore>, ended: Ended): Promise<Ended> {
     const unseen = await steps.settle(this.title, "error" in ended);
     if (steps.store.isAnswered) return ended;
     if (this.#running) await steps.store.reporter.flush();
@@ -372,14 +372,15 @@ export class Lease implements Run {
       const { receipt, topic } = this.delivery;
       waitedMs += pauseMs;
       if (expired === receipt) {
-        if (this.takesReceipts) this.abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
+        if (this.acceptsRedelivery)
+          this.abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
       } else if (waitedMs >= Math.min(EXTEND_MS, timeoutMs / 3) || this.via.closed.isSet || this.via.silentTicks > 0) {
         waitedMs = 0;
         try {
           timeoutMs = (
-            await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.ended })
+            await this.context.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.ended })
           ).document();
-          pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
+          pauseMs = Math.min(URGENT_EXTEND_MS, timeoutMs / 3);
         } catch (error) {
           // Stop the handler, but keep extending the job, so that it keeps its key and its unique name until the
           // handler has ended.
@@ -409,11 +410,11 @@ export class Lease implements Run {
       const [{ receipt, topic }, further] = [this.delivery, this.#batch?.messages ?? []];
       try {
         const parts = further.map((of) => of.encode(of.id));
-        await this.shift.cluster.ask(joined(ending(this.delivery, result, further.length), parts), {
+        await this.context.cluster.ask(joined(finishCommand(this.delivery, result, further.length), parts), {
           count: further.length + 1,
           needs: further.map((of) => of.declaration),
           stores: further.length > 0,
-          until: this.shift.givingUp,
+          until: this.context.givingUp,
           older: () => {
             older ??= new compat.Finish(this.delivery, result);
             return older.request(receipt, further);
@@ -429,15 +430,15 @@ export class Lease implements Run {
         }
         if (isOver || older?.dropsResult(error as Error)) continue;
         if (leaveOut(this.title, this.#batch?.parts ?? [], error)) continue;
-        if (isHopeless(error)) return { error: new Reject(`its messages were refused: ${text}`) };
-        if (code !== "outage" && !lacksRoom(error)) return { error };
-        if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
+        if (isPermanentFailure(error)) return { error: new Reject(`its messages were refused: ${text}`) };
+        if (code !== "outage" && !affectsAllJobs(error)) return { error };
+        if (this.context.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.context.maxRunMs)) {
           log.warn(`${this.title} will run again, because its end cannot be stored: ${text}`);
-          return code === "outage" ? undefined : { error: new Defer(NO_ROOM_MS) };
+          return code === "outage" ? undefined : { error: new Defer(BLOCKED_FINISH_DELAY_MS) };
         }
         if (!waitsSince) log.warn(`the end of ${this.title} waits: ${text}`);
         waitsSince ||= performance.now();
-        await sleep(HURRIED_MS);
+        await sleep(URGENT_EXTEND_MS);
       }
     }
   }
@@ -454,12 +455,12 @@ export class Lease implements Run {
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
     // Run the `onDead` hooks before reporting the failure to the cluster. If the process dies in a hook, the cluster
     // then treats the job as crashed and gives it to another worker, which runs the hooks again.
-    if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
-    this.takesReceipts = false;
+    if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.context, this.#job, error);
+    this.acceptsRedelivery = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
     const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);
     if (delay !== wishedMs) log.warn(`${this.title} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
-    const [{ delivery }, asking] = [this, { until: this.shift.givingUp } as Asking];
+    const [{ delivery }, asking] = [this, { until: this.context.givingUp } as AskOptions];
     const { receipt } = delivery;
     if (error instanceof Defer) {
       const scope = error.scope.replace("queue", "group");
@@ -485,12 +486,12 @@ export class Lease implements Run {
    * Sends an answer, and keeps retrying during an outage. If the answer were dropped, the node would keep the job
    * assigned to this worker for `maxRunMs`.
    */
-  async #answer(command: string, asking: Asking): Promise<void> {
+  async #answer(command: string, asking: AskOptions): Promise<void> {
     for (;;) {
       try {
-        return void (await this.shift.cluster.ask(command, asking));
+        return void (await this.context.cluster.ask(command, asking));
       } catch (failure) {
-        if (!(failure instanceof Unavailable) || this.via.closed.isSet || this.shift.stopping.isSet) throw failure;
+        if (!(failure instanceof Unavailable) || this.via.closed.isSet || this.context.stopping.isSet) throw failure;
       }
     }
   }

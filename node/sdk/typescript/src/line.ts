@@ -53,7 +53,7 @@ export function escaped(text: unknown, what: string): string | undefined {
   return text === undefined || text === null ? undefined : required(text, what);
 }
 
-export function unix(time: Date | undefined): string | undefined {
+export function unixSeconds(time: Date | undefined): string | undefined {
   if (time === undefined) return undefined;
   if (types.isDate(time) && !Number.isNaN(time.getTime())) return (time.getTime() / 1000).toFixed(3);
   throw new RangeError(`expected a valid Date, not ${time}`);

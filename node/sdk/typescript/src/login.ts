@@ -6,22 +6,22 @@ import { Denied } from "./errors.js";
 import { log } from "./log.js";
 
 /** A timeout is counted in ticks, as in `connection.ts`, so that a blocked event loop is not blamed on the node. */
-const [TICK_MS, PATIENT_TICKS] = [250, 8];
+const [TICK_MS, MAX_SILENT_TICKS] = [250, 8];
 const MAX_ANSWER_LENGTH = 1 << 20;
 /** `TLS_START` is an empty TLS record. A node without TLS answers it with the alert `NO_TLS`. */
 const [TLS_START, NO_TLS] = ["\x16\x03\x01\x00\x00", "\x15\x03\x03\x00\x02\x02\x28"];
 const IN_CLEAR = "the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and set WIBER_TLS_CA";
 const NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBER_TLS_CA to send the password";
 
-async function inTime<T>(socket: Socket, step: Promise<T>): Promise<T> {
+async function withTimeout<T>(socket: Socket, step: Promise<T>): Promise<T> {
   let ticks = 0;
-  const watch = setInterval(() => ++ticks > PATIENT_TICKS && socket.destroy(new Error("no answer")), TICK_MS);
+  const watch = setInterval(() => ++ticks > MAX_SILENT_TICKS && socket.destroy(new Error("no answer")), TICK_MS);
   return step.finally(() => clearInterval(watch));
 }
 
 async function connect(host: string, port: number): Promise<Socket> {
   const socket = net.connect({ host, port });
-  await inTime(socket, events.once(socket, "connect"));
+  await withTimeout(socket, events.once(socket, "connect"));
   return socket;
 }
 
@@ -35,7 +35,7 @@ async function answerOf(socket: Socket, question: string): Promise<string> {
     return text;
   };
   socket.write(question);
-  const answer = await inTime(socket, read());
+  const answer = await withTimeout(socket, read());
   if (answer && !answer.startsWith("ERR unavailable too many")) return answer;
   throw new Error(answer.trim() || "the node has closed the connection");
 }

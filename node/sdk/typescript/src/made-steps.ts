@@ -3,7 +3,7 @@
  * `job.join`.
  */
 
-import { type Part, USUAL_MESSAGE_BYTES } from "./batch.js";
+import { DEFAULT_MAX_MESSAGE_BYTES, type Part } from "./batch.js";
 import { types } from "./builtins.js";
 import { capturing } from "./capture.js";
 import type { ChildFields, ReadChildren } from "./children.js";
@@ -25,9 +25,9 @@ function endOf(outcome: unknown): Partial<ChildFields> {
   return { state: "done", result: text, result_base64: base64, result_type: content_type };
 }
 
-export class MadeSteps implements StepStore {
+export class InMemoryStepStore implements StepStore {
   readonly title = "the job";
-  readonly maxMessageBytes = USUAL_MESSAGE_BYTES;
+  readonly maxMessageBytes = DEFAULT_MAX_MESSAGE_BYTES;
   readonly failingMs = 0;
   over: Error | undefined;
   readonly values: Record<string, unknown>;

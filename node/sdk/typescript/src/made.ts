@@ -4,7 +4,7 @@ import { Batch } from "./batch.js";
 import { type Enqueued, enqueuedOf } from "./capture.js";
 import { Job } from "./job.js";
 import { newId, refuseOthers } from "./line.js";
-import { MadeSteps } from "./made-steps.js";
+import { InMemoryStepStore } from "./made-steps.js";
 import { encoded, JOB_NAME, type Message } from "./message.js";
 import type { JobProgress } from "./records.js";
 import { Steps } from "./steps.js";
@@ -84,7 +84,7 @@ export function newJob<Data>(data: Data | undefined, options: MadeJobOptions, is
     headers: { "content-type": type, ...(name && { [JOB_NAME]: name }), ...headers },
   };
   const fields = { ...place, ...content, id, key, delivery: attempt, receipt: "", ack_timeout_ms: 0 };
-  const store = new MadeSteps({ steps: values, signals, children, signal }, isTest);
+  const store = new InMemoryStepStore({ steps: values, signals, children, signal }, isTest);
   const [steps, finish] = [new Steps(store), new Batch("the end of a job", store.maxMessageBytes)];
   const add = (message: Message) => {
     const { batch = finish } = steps;

@@ -5,7 +5,7 @@ import { shareClasses } from "./copies.js";
 import { milliseconds, Refused } from "./errors.js";
 import { asInvalid } from "./finality.js";
 import { changeIn } from "./json.js";
-import { escaped, headerOptions, label, option, refuseOthers, unix, word } from "./line.js";
+import { escaped, headerOptions, label, option, refuseOthers, unixSeconds, word } from "./line.js";
 import { log } from "./log.js";
 import { traceHeaders } from "./tracing.js";
 
@@ -124,7 +124,7 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
  * @internal Like `encoded`, but throws if JSON would lose a part of the value. If JSON merely converts a part,
  * there is no warning, because the TypeScript type already shows the conversion.
  */
-export function encodedWhole(root: string, data: unknown): Encoded {
+export function encodedLossless(root: string, data: unknown): Encoded {
   const result = encoded(data);
   const loss = result[0] === "application/json" && changeIn(data, true);
   if (loss) throw new TypeError(`${root}${loss.path} is ${loss.what}`);
@@ -245,7 +245,7 @@ export class Message<Result = unknown> {
         option("key", escaped(key, "a key")) +
         (endsKey ? " --end-key" : "") +
         option("delay", milliseconds(delayMs) || undefined) +
-        option("at", unix(at)) +
+        option("at", unixSeconds(at)) +
         option("ttl", milliseconds(ttlMs)) +
         option("expect", expect === undefined ? undefined : word(expect, "an offset")) +
         option("expect-key", expectKey === undefined ? undefined : word(expectKey, "an offset"));

@@ -51,17 +51,20 @@ export interface Middleware {
  * @internal The middleware in use. The list is replaced and never modified, so a running chain keeps the list that
  * it started with.
  */
-export const used = shared<{ all: readonly Middleware[] }>("middleware", { all: [] });
+export const installedMiddleware = shared<{ all: readonly Middleware[] }>("middleware", { all: [] });
 
 /** Adds middleware to all queues and workers of the process. The first is outermost. Returns a function that removes it. */
 export function use(middleware: Middleware): () => void {
   const methods = [middleware?.enqueue, middleware?.attempt, middleware?.onDead].filter(Boolean);
   if (methods.length === 0 || methods.some((method) => typeof method !== "function"))
     throw new TypeError("middleware is an object with at least one of the methods enqueue, attempt and onDead");
-  const at = used.all.findIndex((other) => other === middleware || (other.name && other.name === middleware.name));
-  used.all = at < 0 ? [...used.all, middleware] : used.all.with(at, middleware);
+  const at = installedMiddleware.all.findIndex(
+    (other) => other === middleware || (other.name && other.name === middleware.name),
+  );
+  installedMiddleware.all =
+    at < 0 ? [...installedMiddleware.all, middleware] : installedMiddleware.all.with(at, middleware);
   return () => {
-    used.all = used.all.filter((other) => other !== middleware);
+    installedMiddleware.all = installedMiddleware.all.filter((other) => other !== middleware);
   };
 }
 
@@ -83,7 +86,12 @@ async function layer<T>(outer: (next: () => Promise<T>) => unknown, inner: () =>
 }
 
 /** @internal */
-export function aroundAttempt(job: Job, handler: (job: Job) => unknown, all = used.all, at = 0): unknown {
+export function aroundAttempt(
+  job: Job,
+  handler: (job: Job) => unknown,
+  all = installedMiddleware.all,
+  at = 0,
+): unknown {
   const middleware = all[at];
   if (!middleware) return handler(job);
   const inner = () => aroundAttempt(job, handler, all, at + 1);
@@ -95,7 +103,7 @@ export function aroundAttempt(job: Job, handler: (job: Job) => unknown, all = us
  * `enqueue` method.
  */
 export function watchesEnqueues(): boolean {
-  return isTracing() || used.all.some((middleware) => middleware.enqueue);
+  return isTracing() || installedMiddleware.all.some((middleware) => middleware.enqueue);
 }
 
 /** @internal Calls `commit` inside the enqueue middleware and the producer's tracing span. */
@@ -112,7 +120,7 @@ export function aroundEnqueue<T extends { id: string | undefined }>(
     committing = Promise.resolve(commit());
     await committing;
   };
-  for (const middleware of used.all.toReversed()) {
+  for (const middleware of installedMiddleware.all.toReversed()) {
     const inner = next;
     if (middleware.enqueue) next = async () => void (await layer((rest) => middleware.enqueue?.(job, rest), inner));
   }

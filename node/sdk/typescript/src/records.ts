@@ -1,7 +1,7 @@
 /** The details of jobs, and the filters that select them. */
 
 import { JobCancelled, JobFailed, JobLost, ResultMissing } from "./errors.js";
-import { escaped, refuseOthers, unix, word } from "./line.js";
+import { escaped, refuseOthers, unixSeconds, word } from "./line.js";
 import { decoded, type Encoded } from "./message.js";
 
 /** The state of a job. This type reports a sleeping job as "retrying". `JobStatus` has a separate "sleeping" state. */
@@ -181,7 +181,7 @@ export interface JobRef {
  * (`--serial`). A serial number is valid in one cluster only, so it is included only if the job belongs to the
  * cluster `current`.
  */
-export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
+export function jobArguments({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
   // A job handle from before log format 5 has an offset but no serial number. For a job without a delay, the serial
   // number is twice the offset.
   const known = serial ?? (offset && 2 * offset);
@@ -270,7 +270,7 @@ export async function allSteps(
 }
 
 /** @internal Describes a job's state for a timeout error, such as "it is sleeping in approval". */
-export function progressOf({ state, error, sleeps_in, held_up }: JobFields): string {
+export function describeState({ state, error, sleeps_in, held_up }: JobFields): string {
   const detail = sleeps_in ? ` in ${sleeps_in.name}` : error ? ` after ${error}` : "";
   return `it is ${state ?? "not stored"}${detail}${held_up ? `; ${held_up}` : ""}`;
 }
@@ -292,6 +292,6 @@ export function filterOptions({
     key: escaped(key, "a key"),
     unique: escaped(unique, "a unique name"),
     find: escaped(find, "the text to find"),
-    sinceMs: unix(since) && Math.max(Number(since), 0),
+    sinceMs: unixSeconds(since) && Math.max(Number(since), 0),
   };
 }

@@ -19,7 +19,7 @@ export function isIdTaken(error: unknown): boolean {
  * Returns whether the error would hit any job, not just this one, as a full disk or a missing permission does. If
  * so, the worker waits instead of failing the job.
  */
-export function lacksRoom(error: unknown): boolean {
+export function affectsAllJobs(error: unknown): boolean {
   if (error instanceof Refused) return NO_ROOM.test(error.message) || error instanceof Denied;
   return error instanceof Unavailable && error.message.includes(FULL_DISK);
 }
@@ -30,7 +30,7 @@ export function lacksRoom(error: unknown): boolean {
  * This includes `OutcomeUnknown`. A request that finishes a job or stores a step is safe to repeat, so it ends in
  * that error only once the cluster has forgotten one of its message ids.
  */
-export function isHopeless(error: unknown): boolean {
+export function isPermanentFailure(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
 }
 
@@ -49,13 +49,13 @@ export function repeatsId(parent: { topic: string; id: string }, children: Part[
  */
 export function leaveOut(title: string, parts: Part[], error: unknown): boolean {
   if (!(error instanceof Refused && isIdTaken(error))) return false;
-  const [part] = parts.splice(error.index ?? placeOf(parts, error) ?? parts.length, 1);
+  const [part] = parts.splice(error.index ?? refusedPartIndex(parts, error) ?? parts.length, 1);
   const write = error.code === "id_conflict" ? log.warn : log.info;
   if (part) write(`${title} leaves out a message to ${part.message.topic}: ${error.message}`);
   return part !== undefined;
 }
 
-function placeOf(parts: Part[], { code, message: text }: Refused): number | undefined {
+function refusedPartIndex(parts: Part[], { code, message: text }: Refused): number | undefined {
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
   // Find the messages that could have caused the refusal. An `id_conflict` error names the message's id. For other

@@ -1,7 +1,7 @@
 /** Validates data with a Standard Schema (standardschema.dev), such as a Zod, Valibot or ArkType schema. */
 
 import { InvalidData } from "./errors.js";
-import { ofOtherVersion } from "./finality.js";
+import { retryableDataErrors } from "./finality.js";
 
 interface Issue {
   readonly message: string;
@@ -47,7 +47,7 @@ export function validate<T>(
     if (!verdict.issues) return then(verdict.value);
     const issues = Array.from(verdict.issues, textOf).slice(0, MAX_ISSUES).join("; ");
     const error = new InvalidData(`the data, as JSON carries it, does not fit ${owner}: ${issues}`);
-    if (isStored) ofOtherVersion.add(error);
+    if (isStored) retryableDataErrors.add(error);
     throw error;
   };
   const verdict = schema["~standard"].validate(data);

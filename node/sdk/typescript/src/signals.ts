@@ -17,7 +17,7 @@ const SIGNALS = ["SIGTERM", "SIGINT"] as const;
  * A second signal within this time is ignored as a duplicate. A signal sent to a process group can arrive twice:
  * once directly, and once forwarded by `npm`.
  */
-const ECHO_MS = 500;
+const DUPLICATE_SIGNAL_MS = 500;
 
 type Running = Pick<Worker, "stop" | "cluster" | "takesSignals" | "alive" | "joined" | "queueName" | "functions">;
 
@@ -40,7 +40,7 @@ const state = shared("signals", {
 export const { running } = state;
 let shutdown: Shutdown | undefined;
 
-const takers = () => [...running].filter((worker) => worker.takesSignals);
+const workersTakingSignals = () => [...running].filter((worker) => worker.takesSignals);
 
 /**
  * Returns whether `listener` is an exit hook such as `signal-exit`. Inspects the listener's source code, because
@@ -60,22 +60,22 @@ function programListens(signal: NodeJS.Signals): boolean {
 function onSignal(signal: NodeJS.Signals): void {
   state.wasSignalled = true;
   if (!shutdown) {
-    if (takers().length === 0) giveWay(signal);
+    if (workersTakingSignals().length === 0) stopListeningAndReraise(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
     // A further signal has arrived during the shutdown, and the program has no listener of its own. So the library
     // takes over ending the process. This happens with frameworks such as NestJS, which clean up, remove their
     // listener, and raise the signal again.
     //
-    // If the library had already taken over, let the signal kill the process. Exception: a signal within `ECHO_MS` of
-    // the first is ignored as a duplicate.
+    // If the library had already taken over, let the signal kill the process. Exception: a signal within
+    // `DUPLICATE_SIGNAL_MS` of the first is ignored as a duplicate.
     if (!shutdown.exits) shutdown.exits = true;
-    else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
+    else if (performance.now() - shutdown.beganMs > DUPLICATE_SIGNAL_MS) stopListeningAndReraise(signal);
   }
 }
 
 function onLauncherEnd(): void {
-  if (state.wasSignalled || takers().length === 0) return;
+  if (state.wasSignalled || workersTakingSignals().length === 0) return;
   log.warn("the npm script has ended, so this process stops; begin the script with `exec`, and npm waits for the jobs");
   process.kill(process.pid, "SIGTERM");
 }
@@ -83,13 +83,14 @@ function onLauncherEnd(): void {
 async function stopAll(begun: Shutdown): Promise<void> {
   shutdown = begun;
   log.info("the workers stop, and let their running jobs end");
-  while (takers().length > 0) await Promise.allSettled(takers().map((worker) => worker.stop()));
+  while (workersTakingSignals().length > 0)
+    await Promise.allSettled(workersTakingSignals().map((worker) => worker.stop()));
   shutdown = undefined;
   if (begun.exits) process.exit();
 }
 
 /** Removes this library's listeners. If no other listener is left, raises the signal again for its default effect. */
-function giveWay(signal: NodeJS.Signals): void {
+function stopListeningAndReraise(signal: NodeJS.Signals): void {
   setListening(false);
   if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
 }
@@ -115,5 +116,5 @@ export function unregister(worker: Running): void {
   running.delete(worker);
   // After a signal, keep the listener installed. The program might just have raised another signal, and Node drops a
   // pending signal if its last listener is removed.
-  if (takers().length === 0 && !state.wasSignalled) setListening(false);
+  if (workersTakingSignals().length === 0 && !state.wasSignalled) setListening(false);
 }

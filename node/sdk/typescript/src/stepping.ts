@@ -22,13 +22,13 @@ import {
 } from "./errors.js";
 import { warnOfDroppedSuccessor } from "./exclusion.js";
 import { final } from "./finality.js";
-import type { Lease, Shift } from "./lease.js";
+import type { Lease, WorkerContext } from "./lease.js";
 import { GROUP, line, option, required } from "./line.js";
 import { log } from "./log.js";
 import { type Encoded, framed, joined } from "./message.js";
 import { Reporter } from "./progress.js";
 import { allSteps, type JobProgress, type ListedStep, type StepFields } from "./records.js";
-import { endsDelivery, FULL_DISK, isIdTaken, lacksRoom, leaveOut, repeatsId } from "./refusals.js";
+import { affectsAllJobs, endsDelivery, FULL_DISK, isIdTaken, leaveOut, repeatsId } from "./refusals.js";
 import { keyOf, type Piece, type StepStore } from "./steps.js";
 import { sleep } from "./time.js";
 
@@ -41,12 +41,12 @@ const PAUSE_MS = 500;
  * How many times to send a step that the cluster refuses for a duplicate message id without saying which message it
  * is. A lagging node cannot tell, but a later answer might. After the last try, the refusal is final.
  */
-const UNCLEAR_TRIES = 5;
+const MAX_DUPLICATE_ID_TRIES = 5;
 const STAY_FORMAT = 6;
 /** The clusters where every node supports `STEP --stay`. */
-const knowStay = new WeakSet<Cluster>();
+const clustersSupportingStay = new WeakSet<Cluster>();
 
-export class Stepping implements StepStore {
+export class ClusterStepStore implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
   /**
@@ -69,7 +69,7 @@ export class Stepping implements StepStore {
   #loaded: { receipt: string; steps: Promise<Map<string, StepFields>> } | undefined;
 
   constructor(
-    private readonly shift: Shift,
+    private readonly context: WorkerContext,
     private readonly lease: Lease,
   ) {}
 
@@ -78,7 +78,7 @@ export class Stepping implements StepStore {
   }
 
   get maxMessageBytes(): number {
-    return this.shift.maxMessageBytes;
+    return this.context.maxMessageBytes;
   }
 
   check(): void {
@@ -89,7 +89,7 @@ export class Stepping implements StepStore {
   }
 
   holdsJobsOf({ identity }: Cluster): boolean {
-    return identity === this.shift.cluster.identity;
+    return identity === this.context.cluster.identity;
   }
 
   report(progress: JobProgress): void {
@@ -104,7 +104,7 @@ export class Stepping implements StepStore {
   }
 
   async #load(): Promise<Map<string, StepFields>> {
-    const { cluster, givingUp } = this.shift;
+    const { cluster, givingUp } = this.context;
     if (!(await this.#repeat(() => cluster.hasRecords(true, givingUp)))) throw needsUpgrade("a step, a wait or a join");
     const steps = this.lease.delivery.steps ? await this.#steps() : [];
     return new Map(steps.filter(({ state }) => state !== "early").map((step) => [keyOf(step.kind, step.name), step]));
@@ -126,8 +126,8 @@ export class Stepping implements StepStore {
    * or throws a final error. An ordinary error would cause another attempt, which would run the function again.
    */
   async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
-    const [{ lease, shift }, title] = [this, `the step ${name} of ${this.title}`];
-    await warnOfDroppedSuccessor(shift.cluster.until(shift.givingUp), lease.delivery, title, parts);
+    const [{ lease, context }, title] = [this, `the step ${name} of ${this.title}`];
+    await warnOfDroppedSuccessor(context.cluster.until(context.givingUp), lease.delivery, title, parts);
     for (let unclear = 0; ; ) {
       try {
         return await this.#write(options, parts, body);
@@ -135,7 +135,7 @@ export class Stepping implements StepStore {
         if (error === this.over || !(error instanceof WiberError)) throw error;
         if (leaveOut(title, parts, error)) continue;
         const message = `${error.message}; the step ${name} has run but is not stored, so a retry runs it again`;
-        const waits = isIdTaken(error) ? ++unclear < UNCLEAR_TRIES : lacksRoom(error);
+        const waits = isIdTaken(error) ? ++unclear < MAX_DUPLICATE_ID_TRIES : affectsAllJobs(error);
         if (!(waits || lease.stopReason)) {
           this.unstored.delete(name);
           throw final(Object.assign(error, { message }));
@@ -193,19 +193,22 @@ export class Stepping implements StepStore {
    * still run.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
-    const [{ lease }, { cluster }] = [this, this.shift];
-    if (!knowStay.has(cluster) && (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT)
-      knowStay.add(cluster);
+    const [{ lease }, { cluster }] = [this, this.context];
+    if (
+      !clustersSupportingStay.has(cluster) &&
+      (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT
+    )
+      clustersSupportingStay.add(cluster);
     // From now on, treat a redelivery of this job as a new run, not as a new receipt for this one. The job can fall
     // asleep, wake and be redelivered before the answer below arrives.
-    lease.takesReceipts = false;
+    lease.acceptsRedelivery = false;
     lease.watch();
     try {
-      const answer = await this.#write(knowStay.has(cluster) ? `${options} --stay` : options, parts);
+      const answer = await this.#write(clustersSupportingStay.has(cluster) ? `${options} --stay` : options, parts);
       if (answer === "leaving") this.postponed = again;
       if (answer === "leaving" || answer === "sleeping") throw this.#leave(new Sleeping(name));
     } finally {
-      lease.takesReceipts = lease.isRunning && (!this.over || this.postponed !== undefined);
+      lease.acceptsRedelivery = lease.isRunning && (!this.over || this.postponed !== undefined);
     }
   }
 
@@ -217,7 +220,7 @@ export class Stepping implements StepStore {
   }
 
   async #ask<T>(command: string): Promise<T> {
-    return (await this.shift.cluster.ask(command, { reads: true, until: this.shift.givingUp })).document();
+    return (await this.context.cluster.ask(command, { reads: true, until: this.context.givingUp })).document();
   }
 
   #write(options: string, parts: Part[], body?: Encoded[1]): Promise<string> {
@@ -228,7 +231,7 @@ export class Stepping implements StepStore {
       } catch (error) {
         // A node that rejects the syntax might not know `--stay`, so stop assuming that the cluster supports this
         // option. A restore can bring back older nodes.
-        if (codeOf(error) === "usage") knowStay.delete(this.shift.cluster);
+        if (codeOf(error) === "usage") clustersSupportingStay.delete(this.context.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);
@@ -236,7 +239,7 @@ export class Stepping implements StepStore {
         // Ask why the receipt has expired. If this request is a retry, the first try might have succeeded and put the
         // job to sleep, and only its answer was lost.
         const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
-        if (answer === "deferred" && !this.lease.takesReceipts) return "sleeping";
+        if (answer === "deferred" && !this.lease.acceptsRedelivery) return "sleeping";
         if (answer !== "rejected") throw error;
         throw this.#leave(new Refused("other_children: a join has listed other children than in an earlier run"));
       }
@@ -250,8 +253,8 @@ export class Stepping implements StepStore {
     const messages = parts.map(({ message, id }) => message.encode(id));
     const commands = joined(framed(words + option("with", parts.length || undefined), body), messages);
     const needs = [...new Set(parts.map(({ message }) => message.declaration))];
-    const asking = { needs, stores: parts.length > 0, until: this.shift.givingUp, older: NO_OLDER_FORM, failsAt };
-    return (await this.shift.cluster.ask(commands, asking)).document();
+    const asking = { needs, stores: parts.length > 0, until: this.context.givingUp, older: NO_OLDER_FORM, failsAt };
+    return (await this.context.cluster.ask(commands, asking)).document();
   }
 
   /**
@@ -270,15 +273,15 @@ export class Stepping implements StepStore {
       } catch (error) {
         if (codeOf(error) === "cancelled") throw this.#stop(new JobCancelled("the job was cancelled"));
         if (endsDelivery(error, lease.delivery.topic)) {
-          if (lease.takesReceipts && receipt === lease.delivery.receipt) await sleep(PAUSE_MS);
+          if (lease.acceptsRedelivery && receipt === lease.delivery.receipt) await sleep(PAUSE_MS);
           if (receipt !== lease.delivery.receipt) continue;
           throw this.#stop(new JobLost("the job is no longer this worker's, and may run elsewhere"));
         }
-        if (throwsFullDisk && lacksRoom(error)) throw error;
+        if (throwsFullDisk && affectsAllJobs(error)) throw error;
         if (!(error instanceof Unavailable || error instanceof NodeFailed)) throw error;
         if (!hasWarned) log.warn(`a step of ${lease.title} waits for the cluster: ${error.message}`);
         hasWarned = true;
-        if (await this.shift.stopping.wait(PAUSE_MS)) this.#stop(new WorkerStopped("the worker stops in an outage"));
+        if (await this.context.stopping.wait(PAUSE_MS)) this.#stop(new WorkerStopped("the worker stops in an outage"));
         this.check();
       }
     }

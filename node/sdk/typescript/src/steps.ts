@@ -15,14 +15,14 @@ import { Defer, InvalidData, milliseconds, Refused, WiberError } from "./errors.
 import { asInvalid, isRefusal } from "./finality.js";
 import { refuseOthers, stepName } from "./line.js";
 import { log } from "./log.js";
-import { allReady, type Encoded, encodedWhole, type Message } from "./message.js";
+import { allReady, type Encoded, encodedLossless, type Message } from "./message.js";
 import { fieldsOf, type JobProgress, type JobStep, type StepFields, storedValue } from "./records.js";
 import { checkSchema, type Schema, validate } from "./schema.js";
 import { runningScope, Scope, stepFor } from "./scope.js";
 import { after, Latch, sleep, Watched } from "./time.js";
 
-const BIND = "wrap callbacks in AsyncResource.bind";
-const HELD_UP_MS = 5_000;
+const BIND_ADVICE = "wrap callbacks in AsyncResource.bind";
+const BLOCKED_SLEEP_WARNING_MS = 5_000;
 const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
 
@@ -90,7 +90,7 @@ export class Steps<Store extends StepStore = StepStore> {
    * The unanswered request, from `job.wait` or `job.join`, that can put the job to sleep. No step begins until it
    * has been answered.
    */
-  #deciding: Promise<unknown> | undefined;
+  #sleepRequest: Promise<unknown> | undefined;
   readonly #handlerFailed = new Latch();
   /**
    * The calls of `step`, `wait` or `join` that failed while another one was running. Their errors may be about to
@@ -164,7 +164,7 @@ export class Steps<Store extends StepStore = StepStore> {
     const [topics, names] = [listed(lost.map(([, topic]) => topic)), listed(lost.map(([{ name }]) => name))];
     log.warn(
       `${this.store.title} drops a message to ${topics}, which was added during ${names}, but outside of any step's context; ` +
-        `if that function or iterable has added it, it is lost, so enqueue it in a step, and ${BIND}`,
+        `if that function or iterable has added it, it is lost, so enqueue it in a step, and ${BIND_ADVICE}`,
     );
   }
 
@@ -176,7 +176,7 @@ export class Steps<Store extends StepStore = StepStore> {
     if (messages.length === 0) return;
     log.warn(
       `${this.store.title} drops the messages to ${listed(messages.map(({ topic }) => topic))} that were added in the context of ` +
-        `the step ${name}, which has failed; if they are not its own, they are lost, so ${BIND}`,
+        `the step ${name}, which has failed; if they are not its own, they are lost, so ${BIND_ADVICE}`,
     );
   }
 
@@ -394,7 +394,7 @@ export class Steps<Store extends StepStore = StepStore> {
 
   /** Runs `work`, and keeps the job awake meanwhile. */
   async #work<T>(work: () => Promise<T>): Promise<T> {
-    while (this.#deciding) await this.#deciding;
+    while (this.#sleepRequest) await this.#sleepRequest;
     this.#check();
     const working = work();
     this.#working.add(working);
@@ -411,8 +411,8 @@ export class Steps<Store extends StepStore = StepStore> {
     const advice = `if one of them awaits ${name}, the job hangs, so await it before that step`;
     const warn = () => log.warnOnce(`a job cannot sleep in ${name} until the steps beside it have ended; ${advice}`);
     do {
-      await Promise.allSettled(this.#working).then(after(HELD_UP_MS, warn, false));
-      await this.#deciding;
+      await Promise.allSettled(this.#working).then(after(BLOCKED_SLEEP_WARNING_MS, warn, false));
+      await this.#sleepRequest;
       // Yield once, so that another branch of a `Promise.all` can begin its next step.
       await sleep(0);
       this.#check();
@@ -420,13 +420,13 @@ export class Steps<Store extends StepStore = StepStore> {
       if (unseen) throw unseen.error;
       if (this.#failing.size > 0) await this.#handlerFailed.wait(this.store.failingMs);
       this.#failing.clear();
-    } while (this.#working.size > 0 || this.#deciding);
+    } while (this.#working.size > 0 || this.#sleepRequest);
     this.#check();
     this.warnOfCaught(`the sleep in ${name}`);
     const deciding = request().finally(() => {
-      this.#deciding = undefined;
+      this.#sleepRequest = undefined;
     });
-    this.#deciding = Promise.allSettled([deciding]);
+    this.#sleepRequest = Promise.allSettled([deciding]);
     return deciding;
   }
 }
@@ -445,7 +445,7 @@ function checked(schema: Schema | undefined, owner: string, value: unknown, isSt
  */
 function encodedValue(name: string, value: unknown): Encoded {
   try {
-    return encodedWhole("value", value);
+    return encodedLossless("value", value);
   } catch (cause) {
     throw asInvalid(
       new InvalidData(`the step ${name} has run, but its value cannot be stored: ${cause}; return plain data`),

@@ -3,7 +3,7 @@
 import type { Cluster } from "./cluster.js";
 import { type Connection, NodeFailed } from "./connection.js";
 import { codeOf, Restarted, Skipped, Unavailable } from "./errors.js";
-import { escaped, isPattern, line, refuseOthers, unix } from "./line.js";
+import { escaped, isPattern, line, refuseOthers, unixSeconds } from "./line.js";
 import { log } from "./log.js";
 import { type Fields, StoredRecord } from "./message.js";
 import { Latch } from "./time.js";
@@ -70,13 +70,13 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     this.#options.deletions = deletions && this.#isPattern;
     this.#next = typeof start === "number" ? Math.max(start, 1) : undefined;
     const isDate = !(typeof start === "number" || start === "new" || start === "oldest");
-    this.#first = isDate ? { since: unix(start) } : { start: start === "oldest" };
+    this.#first = isDate ? { since: unixSeconds(start) } : { start: start === "oldest" };
   }
 
   async next(): Promise<IteratorResult<StoredRecord<Data>, undefined>> {
     while (this.#events.length === 0 && !this.#hasEnded) await this.#changed.wait();
     const value = this.#events.shift();
-    this.#tell();
+    this.#pushEvents();
     if (value instanceof Error) throw value;
     return value ? { value } : { done: true, value };
   }
@@ -90,7 +90,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
   close(): void {
     [this.#hasEnded, this.#events] = [true, []];
     this.#connection?.close();
-    this.#tell();
+    this.#pushEvents();
   }
 
   [Symbol.asyncIterator](): this {
@@ -105,7 +105,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     return this;
   }
 
-  #tell(...events: (StoredRecord<Data> | Error)[]): void {
+  #pushEvents(...events: (StoredRecord<Data> | Error)[]): void {
     if (!this.#hasEnded) this.#events.push(...events);
     this.#changed.set();
     this.#changed = new Latch();
@@ -126,7 +126,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
         } else if (error instanceof Unavailable) {
           log.warn(`the subscription to ${this.#topic} waits: ${error.message}`);
         } else {
-          this.#tell(error as Error);
+          this.#pushEvents(error as Error);
           this.#hasEnded = true;
         }
       }
@@ -140,7 +140,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     this.#connection = connection;
     try {
       await this.#checkOrigin(connection);
-      connection.onPush = (text) => this.#take(connection, text);
+      connection.onPush = (text) => this.#handlePush(connection, text);
       await this.#subscribe(connection, false);
     } catch (error) {
       connection.close();
@@ -159,7 +159,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
       if (codeOf(error) !== "offset_out_of_range") throw error;
       const oldest = Number((error as Error).message.split(" ")[1]) + Number(this.#isPattern);
       if (oldest <= (next ?? 0) && !this.#isPattern) throw new NodeFailed(`${connection.address}: ${error}`);
-      this.#tell(new Skipped(`records of ${this.#topic} before ${oldest} were deleted unread`));
+      this.#pushEvents(new Skipped(`records of ${this.#topic} before ${oldest} were deleted unread`));
       this.#next = this.#isPattern ? (next ?? 1) : oldest;
       await this.#subscribe(connection, true);
     }
@@ -206,18 +206,20 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
 
   #restart(cause: string): void {
     this.#origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
-    this.#tell(new Restarted(`${cause}; earlier offsets may name other records now`));
+    this.#pushEvents(new Restarted(`${cause}; earlier offsets may name other records now`));
   }
 
-  #take(connection: Connection, text: string): Promise<void> | undefined {
+  #handlePush(connection: Connection, text: string): Promise<void> | undefined {
     if (text.startsWith("ENDED ")) connection.close(text);
     // Merge consecutive `Skipped` notices, so that they cannot fill the memory.
     if (text.startsWith("DELETED ") && !(this.#events.at(-1) instanceof Skipped)) {
-      this.#tell(new Skipped(`records of ${this.#topic} after ${text.split(" ")[2]} may have been deleted unread`));
+      this.#pushEvents(
+        new Skipped(`records of ${this.#topic} after ${text.split(" ")[2]} may have been deleted unread`),
+      );
     }
     if (!text.startsWith("RECORD ")) return;
     const fields: Fields = JSON.parse(text.slice(7));
-    this.#tell(new StoredRecord(fields));
+    this.#pushEvents(new StoredRecord(fields));
     this.#next = (this.#isPattern ? fields.logical_time : fields.offset) + 1;
     this.#origin.seenTime = Math.max(this.#origin.seenTime, fields.corrected_ts);
     if (!this.#isPattern) this.#origin.seenIndex = Math.max(this.#origin.seenIndex, fields.log_index);

@@ -6,7 +6,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { type Client, defaultClient, standIn, VARIABLES } from "./client.js";
+import { type Client, clusterOverride, defaultClient, VARIABLES } from "./client.js";
 import { WiberError } from "./errors.js";
 import { log } from "./log.js";
 import { running } from "./signals.js";
@@ -68,13 +68,13 @@ export async function temporaryCluster(test?: TestContext, { exclusive = false }
   const earlier = [...printed.keys()].map((name) => [name, process.env[name]] as const);
   Object.assign(process.env, Object.fromEntries(printed));
   const client = defaultClient();
-  if (exclusive) standIn.cluster = client.cluster;
+  if (exclusive) clusterOverride.cluster = client.cluster;
   const stop = async () => {
     await Promise.allSettled(
       [...running].filter((worker) => worker.cluster === client.cluster).map((worker) => worker.stop()),
     );
     client.close();
-    if (exclusive) standIn.cluster = undefined;
+    if (exclusive) clusterOverride.cluster = undefined;
     for (const [name, value] of earlier.splice(0)) {
       if (value === undefined) delete process.env[name];
       else process.env[name] = value;

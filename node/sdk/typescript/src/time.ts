@@ -64,7 +64,7 @@ export class Latch {
 }
 
 /** A semaphore that limits how many operations run at once. Waiting operations start in arrival order. */
-export class Places {
+export class Semaphore {
   readonly #waiting = new Set<() => void>();
 
   constructor(private free: number) {}

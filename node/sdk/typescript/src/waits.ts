@@ -9,7 +9,7 @@ import type { Cluster } from "./cluster.js";
 import { type Connection, NodeFailed } from "./connection.js";
 import { Denied, TimedOut, Unavailable } from "./errors.js";
 import { log } from "./log.js";
-import { type JobFields, type JobRef, progressOf, wordsOf } from "./records.js";
+import { describeState, type JobFields, type JobRef, jobArguments } from "./records.js";
 import { after, Latch } from "./time.js";
 
 /** The maximum number of waits that a node accepts on one connection. Further waits get another connection. */
@@ -21,11 +21,11 @@ const MAX_WAITS = 65_536;
 const PING_MS = 1_000;
 const PAUSE_MS = 50;
 /**
- * When a wait times out, the library fetches the job's state for the error message. It waits at most `LOOK_MS` for
- * the answer. At most `MAX_LOOKS` of these requests run at once, and further timeouts are reported without the
- * state.
+ * When a wait times out, the library fetches the job's state for the error message. It waits at most
+ * `STATE_QUERY_MS` for the answer. At most `MAX_STATE_QUERIES` of these requests run at once, and further timeouts
+ * are reported without the state.
  */
-const [LOOK_MS, MAX_LOOKS] = [250, 8];
+const [STATE_QUERY_MS, MAX_STATE_QUERIES] = [250, 8];
 
 interface Wait {
   job: JobRef;
@@ -47,9 +47,9 @@ export class Waits {
   #overflow: Waits | undefined;
   #connection: Connection | undefined;
   /** A timer that keeps the process alive while a wait is pending. It exists while `#serve` runs. */
-  #keeper: NodeJS.Timeout | undefined;
+  #keepAliveTimer: NodeJS.Timeout | undefined;
   #problem = "no node has answered yet";
-  #looks = 0;
+  #stateQueries = 0;
 
   private constructor(private readonly cluster: Cluster) {}
 
@@ -70,13 +70,13 @@ export class Waits {
       const wait = { job, isAhead, resolve, reject, cancelTimeout };
       this.#pending.set(tag, wait);
       if (this.#connection) this.#send(this.#connection, tag, wait);
-      if (this.#keeper) this.#keeper.ref();
+      if (this.#keepAliveTimer) this.#keepAliveTimer.ref();
       else void this.#serve();
     });
   }
 
   #send(connection: Connection, tag: number, { job, isAhead }: Wait): void {
-    const command = `WAIT ${wordsOf(job, connection.cluster)} --tag ${tag}${isAhead ? " --ahead" : ""}\n`;
+    const command = `WAIT ${jobArguments(job, connection.cluster)} --tag ${tag}${isAhead ? " --ahead" : ""}\n`;
     connection.send(command, 1, undefined, (error) => {
       if (error instanceof NodeFailed) connection.close(error.message);
       else this.#remove(tag)?.reject(error);
@@ -87,7 +87,7 @@ export class Waits {
     const wait = this.#pending.get(tag);
     wait?.cancelTimeout?.();
     this.#pending.delete(tag);
-    if (this.#pending.size === 0) this.#keeper?.unref();
+    if (this.#pending.size === 0) this.#keepAliveTimer?.unref();
     return wait;
   }
 
@@ -96,25 +96,25 @@ export class Waits {
     if (!wait) return;
     let known = connection ? "it has not ended" : this.#problem;
     connection?.send(`UNWAIT ${tag}\n`);
-    if (connection && this.#looks < MAX_LOOKS) {
+    if (connection && this.#stateQueries < MAX_STATE_QUERIES) {
       const answered = new Latch();
       const learn = (text: string) => {
         known = text;
-        this.#looks--;
+        this.#stateQueries--;
         answered.set();
       };
-      this.#looks++;
-      connection.ask(`JOB ${wordsOf(wait.job, connection.cluster)}\n`).then(
-        (answer) => learn(progressOf(answer.document<JobFields | null>() ?? {})),
+      this.#stateQueries++;
+      connection.ask(`JOB ${jobArguments(wait.job, connection.cluster)}\n`).then(
+        (answer) => learn(describeState(answer.document<JobFields | null>() ?? {})),
         (error: Error) => learn(error instanceof Denied ? known : error.message),
       );
-      await answered.wait(LOOK_MS);
+      await answered.wait(STATE_QUERY_MS);
     }
     wait.reject(timedOut(wait.job, known));
   }
 
   async #serve(): Promise<void> {
-    this.#keeper = setInterval(() => {}, 3_600_000);
+    this.#keepAliveTimer = setInterval(() => {}, 3_600_000);
     while (this.#pending.size > 0) {
       try {
         const connection = await this.cluster.retry(async () => this.#pending.size > 0 && this.cluster.openForWaits());
@@ -129,8 +129,8 @@ export class Waits {
         }
       }
     }
-    clearInterval(this.#keeper);
-    this.#keeper = undefined;
+    clearInterval(this.#keepAliveTimer);
+    this.#keepAliveTimer = undefined;
   }
 
   /** Sends all waits to one node, and throws when that connection is lost. */

@@ -3,12 +3,12 @@
 import { LARGEST_MESSAGE_BYTES } from "./batch.js";
 import { clearTimeout, os, performance, setTimeout } from "./builtins.js";
 import { DENIED_MS } from "./cluster.js";
-import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
-import { Contact } from "./contact.js";
-import { learnLimit, reportCrashes } from "./deaths.js";
+import { type Connection, MAX_SILENT_TICKS, NodeFailed } from "./connection.js";
+import { DeliveryConfirmer } from "./contact.js";
+import { loadMaxDeliveries, reportCrashes } from "./deaths.js";
 import { codeOf, Denied, milliseconds, Refused, WiberError } from "./errors.js";
 import type { Job } from "./job.js";
-import { Lease, type Shift } from "./lease.js";
+import { Lease, type WorkerContext } from "./lease.js";
 import { escaped, GROUP, label, line, option, refuseOthers, required } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
@@ -18,7 +18,7 @@ import { checkHook, routesOf } from "./routes.js";
 import { type ScheduleOptions, Schedules } from "./schedules.js";
 import { register, running, unregister } from "./signals.js";
 import type { AnyTask } from "./task.js";
-import { after, Latch, Places } from "./time.js";
+import { after, Latch, Semaphore } from "./time.js";
 
 /**
  * The function that runs a job. If it returns, the job is done. If it throws, the job is retried, unless the error
@@ -61,13 +61,13 @@ const PING_MS = 500;
  * The worker asks for the maximum message size again after this many pings, because an operator can change that
  * limit.
  */
-const PINGS_PER_LIMIT = 10;
+const PINGS_PER_LIMIT_REFRESH = 10;
 /** The maximum delay between a job's arrival and the start of its timers. */
 const WATCH_MS = 50;
 /** When a shutdown's `graceMs` has passed, a handler gets this much more time to stop. */
-const LAST_MS = 1_000;
+const AFTER_GRACE_MS = 1_000;
 /**
- * How much longer than `LAST_MS` the worker keeps trying to report a job's outcome. This is long enough for a
+ * How much longer than `AFTER_GRACE_MS` the worker keeps trying to report a job's outcome. This is long enough for a
  * leader election to finish.
  */
 const ANSWER_MS = 3_000;
@@ -82,7 +82,7 @@ async function unlessSilent(connection: Connection, commands: string, count = 1)
   const [asking, answered] = [connection.ask(commands, count), new Latch()];
   void Promise.allSettled([asking]).then(() => answered.set());
   while (!(await answered.wait(PING_MS))) {
-    if (connection.silentTicks > PATIENT_TICKS) throw new NodeFailed(`${connection.address}: no answer`, true);
+    if (connection.silentTicks > MAX_SILENT_TICKS) throw new NodeFailed(`${connection.address}: no answer`, true);
   }
   await asking;
 }
@@ -98,7 +98,7 @@ export class Worker<Data = unknown, Result = unknown> {
    */
   readonly ended: Promise<void>;
   /** @internal */
-  readonly cluster: Shift["cluster"];
+  readonly cluster: WorkerContext["cluster"];
   /** @internal */
   readonly takesSignals: boolean;
   /** @internal */
@@ -106,7 +106,7 @@ export class Worker<Data = unknown, Result = unknown> {
   /** @internal The worker's handler, or its tasks. */
   readonly functions: readonly unknown[];
   readonly #queue: Queue<Data, Result>;
-  readonly #shift: Shift;
+  readonly #context: WorkerContext;
   readonly #concurrency: number;
   #leases = new Map<string, Lease>();
   /** The number of leases and other pending operations. The worker ends only when this is 0. */
@@ -163,7 +163,7 @@ export class Worker<Data = unknown, Result = unknown> {
     });
     this.#graceMs = milliseconds(graceMs);
     this.#holdMs = Math.max(milliseconds(maxRunMs), ...[...named.values()].map((route) => route.maxRunMs ?? 0));
-    this.#shift = {
+    this.#context = {
       cluster: this.cluster,
       routeOf: (job) => (job && named.get(job)) || other,
       onDead: checkHook(onDead),
@@ -172,13 +172,13 @@ export class Worker<Data = unknown, Result = unknown> {
       maxMessageBytes: LARGEST_MESSAGE_BYTES,
       // Limit the concurrency in the worker too, and not only in the cluster. After a reconnect, the node does not
       // count the jobs that are still running from before.
-      places: new Places(concurrency),
+      permits: new Semaphore(concurrency),
       replace: (ended, giveUp) => this.#replace(ended, giveUp),
       stopping: new Latch(),
       abandoning: new Latch(),
       givingUp: new Latch(),
     };
-    this.#warnOfRivals();
+    this.#warnOfConflictingWorkers();
     register(this);
     this.ended = this.#run();
   }
@@ -193,7 +193,7 @@ export class Worker<Data = unknown, Result = unknown> {
 
   /** Whether the worker accepts jobs: it has joined its queue, its node is responding, and it is not stopping. */
   get joined(): boolean {
-    return this.#member?.closed.isSet === false && !this.#shift.stopping.isSet;
+    return this.#member?.closed.isSet === false && !this.#context.stopping.isSet;
   }
 
   /** Stops accepting jobs, and waits up to the worker's `graceMs` for the running jobs to end. */
@@ -209,7 +209,7 @@ export class Worker<Data = unknown, Result = unknown> {
     if (typeof options === "number" || Object.hasOwn(options ?? {}, "grace"))
       log.warn("worker.stop ignores this argument; give a grace time as { graceMs: 5000 }");
     const graceMs = milliseconds(options?.graceMs) ?? this.#graceMs;
-    this.#shift.stopping.set();
+    this.#context.stopping.set();
     if (graceMs !== undefined) this.#done.listen(after(graceMs, () => this.#endGrace()));
     return this.ended;
   }
@@ -218,21 +218,21 @@ export class Worker<Data = unknown, Result = unknown> {
     if (this.#isGraceOver) return;
     this.#isGraceOver = true;
     for (const lease of this.#leases.values()) lease.interrupt();
-    this.#done.listen(after(LAST_MS, () => this.#shift.abandoning.set()));
-    this.#done.listen(after(LAST_MS + ANSWER_MS, () => this.#shift.givingUp.set()));
+    this.#done.listen(after(AFTER_GRACE_MS, () => this.#context.abandoning.set()));
+    this.#done.listen(after(AFTER_GRACE_MS + ANSWER_MS, () => this.#context.givingUp.set()));
   }
 
   #replace(ended: Latch, giveUp: () => void): void {
     this.#stuck.add(giveUp);
     ended.listen(() => this.#stuck.delete(giveUp));
-    this.#shift.places.leave();
+    this.#context.permits.leave();
     // Rejoin the queue. The current membership still counts the stuck job against the worker's concurrency. A new
     // membership does not, so the worker can receive another job in its place.
     this.#mustRejoin = true;
     if (this.#stuck.size > MAX_STUCK) void this.stop();
   }
 
-  #warnOfRivals(): void {
+  #warnOfConflictingWorkers(): void {
     for (const { queueName, cluster, functions } of running) {
       if (queueName !== this.queueName || cluster !== this.cluster) continue;
       if (functions.length === this.functions.length && functions.every((one) => this.functions.includes(one)))
@@ -259,7 +259,7 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  #keep(work: Promise<void>): void {
+  #trackPending(work: Promise<void>): void {
     this.#busy++;
     void work.then(() => this.#release());
   }
@@ -269,10 +269,10 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   async #stayJoined(): Promise<void> {
-    const [{ cluster, stopping }, queue] = [this.#shift, this.#queue];
+    const [{ cluster, stopping }, queue] = [this.#context, this.#queue];
     const attempt = async () => {
       await cluster.declarations.ensure(queue.declaration, undefined, stopping);
-      await learnLimit(this.#shift, cluster.until(stopping), queue.name);
+      await loadMaxDeliveries(this.#context, cluster.until(stopping), queue.name);
       if (this.#schedules.size > 0) await this.#schedule();
       await cluster.retry(this.#beMember.bind(this, cluster.id), stopping);
     };
@@ -307,7 +307,7 @@ export class Worker<Data = unknown, Result = unknown> {
    */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
-    const cluster = this.cluster.until(this.#shift.stopping);
+    const cluster = this.cluster.until(this.#context.stopping);
     const schedules = new Schedules(cluster, name, declaration);
     try {
       const existing = this.#hasJoined ? (await schedules.list()).map((schedule) => schedule.name) : [];
@@ -329,17 +329,17 @@ export class Worker<Data = unknown, Result = unknown> {
    * returns at once, so that the caller can declare the queue there first.
    */
   async #beMember(prepared: string): Promise<void> {
-    const [{ cluster, stopping }, { name }] = [this.#shift, this.#queue];
+    const [{ cluster, stopping }, { name }] = [this.#context, this.#queue];
     if (stopping.isSet) return;
     const [connection, left] = [await cluster.open(), new Latch()];
     if (connection.cluster !== prepared) return connection.close();
     let lastReceipt: string | undefined;
-    const contact = new Contact(connection, name);
+    const contact = new DeliveryConfirmer(connection, name);
     const take = (text: string) => {
       if (left.isSet) return;
       const fields: Fields = JSON.parse(text.slice(7));
       lastReceipt = fields.receipt;
-      this.#take(fields, connection, contact.hasStalled());
+      this.#acceptDelivery(fields, connection, contact.hasStalled());
     };
     connection.onPush = (text) => {
       if (text.startsWith("RECORD ")) {
@@ -354,7 +354,7 @@ export class Worker<Data = unknown, Result = unknown> {
       }
       return undefined;
     };
-    left.listen(() => this.#keep(this.#leave(connection, lastReceipt)));
+    left.listen(() => this.#trackPending(this.#leave(connection, lastReceipt)));
     left.listen(stopping.listen(() => left.set()));
     let isMember = false;
     this.#mustRejoin = false;
@@ -367,14 +367,14 @@ export class Worker<Data = unknown, Result = unknown> {
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
       if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: this.#holdMs }), 2);
       void contact.confirm();
-      if (!this.#hasJoined) this.#keep(reportCrashes(this.#shift, name));
+      if (!this.#hasJoined) this.#trackPending(reportCrashes(this.#context, name));
       isMember = this.#hasJoined = true;
       this.#member = connection;
       log.info(`the worker of ${name} has joined at ${connection.address}`);
       for (let pings = 1; !(stopping.isSet || this.#mustRejoin); pings++) {
         await connection.closed.wait(PING_MS);
         contact.hasStalled();
-        if (pings % PINGS_PER_LIMIT === 0)
+        if (pings % PINGS_PER_LIMIT_REFRESH === 0)
           this.#introduce(connection).catch((error) => log.info(`cannot ask for the limit of a message: ${error}`));
         await unlessSilent(connection, "PING\n");
       }
@@ -398,7 +398,7 @@ export class Worker<Data = unknown, Result = unknown> {
    */
   async #introduce(connection: Connection): Promise<void> {
     const limits = (await connection.askIfKnown(this.#introduction))?.document<{ max_message_bytes?: number }>();
-    this.#shift.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
+    this.#context.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
   }
 
   /**
@@ -414,15 +414,15 @@ export class Worker<Data = unknown, Result = unknown> {
     connection.close();
   }
 
-  #take(fields: Fields, connection: Connection, mayBeStale: boolean): void {
+  #acceptDelivery(fields: Fields, connection: Connection, mayBeStale: boolean): void {
     const name = `${fields.offset} ${fields.id}`;
     const known = this.#leases.get(name);
-    if (known?.takesReceipts) {
+    if (known?.acceptsRedelivery) {
       // The job was redelivered while it still runs here, so update its lease instead of running it again.
       [known.delivery, known.via] = [fields, connection];
       return;
     }
-    const lease: Lease = new Lease(this.#shift, fields, connection, () => {
+    const lease: Lease = new Lease(this.#context, fields, connection, () => {
       if (this.#leases.get(name) === lease) this.#leases.delete(name);
       this.#release();
     });
@@ -431,7 +431,7 @@ export class Worker<Data = unknown, Result = unknown> {
     lease.start(mayBeStale);
     this.#watch ??= setTimeout(
       () => this.#watchLeases(),
-      Math.min(WATCH_MS, fields.ack_timeout_ms / 3, this.#shift.maxRunMs),
+      Math.min(WATCH_MS, fields.ack_timeout_ms / 3, this.#context.maxRunMs),
     );
   }
 

@@ -47,7 +47,7 @@ export function listed(rows: Row[]): Listed {
  * Returns whether the row encodes to exactly one job in the line protocol. A row that was edited by hand can fail
  * this check.
  */
-export function isSound(row: Row): boolean {
+export function isWellFormed(row: Row): boolean {
   return (
     /^[0-9a-f]+ \S+ \S+$/.test(`${row.token} ${row.queue} ${row.id}`) &&
     `${row.declaration} `.startsWith(`QUEUE ${row.queue} `) &&

@@ -10,8 +10,8 @@ import { MAX_BATCH } from "../message.js";
 import { Latch } from "../time.js";
 import { untraced } from "../tracing.js";
 import { type Database, dialectOf, relaying, run, wrongAdapter } from "./drivers.js";
-import { COLUMNS, isSound, type Listed, listed, Position, type Row } from "./position.js";
-import { Reports } from "./reports.js";
+import { COLUMNS, isWellFormed, type Listed, listed, Position, type Row } from "./position.js";
+import { ThrottledLog } from "./reports.js";
 import { firstState, WAITING } from "./table.js";
 
 /**
@@ -52,7 +52,7 @@ export class Relay {
   problem: string | undefined;
   readonly #stopping = new Latch();
   readonly #ended = new Latch();
-  readonly #reports = new Reports();
+  readonly #reports = new ThrottledLog();
   /** Rejects each call of `wait`. */
   readonly #waiting: ((error: Error) => void)[] = [];
   #deniedSinceMs: number | undefined;
@@ -146,7 +146,7 @@ class Mover {
     private readonly cluster: Cluster,
     private readonly keepMs: number,
     private readonly intervalMs: number,
-    private readonly reports: Reports,
+    private readonly reports: ThrottledLog,
   ) {}
 
   /** Moves one batch, and returns the time until the next step. */
@@ -160,7 +160,7 @@ class Mover {
       // there would otherwise keep the database busy.
       return Math.max(this.intervalMs, Math.min(4 * (performance.now() - beganMs), PAUSE_MS));
     }
-    if (!isSound(rows[0])) {
+    if (!isWellFormed(rows[0])) {
       await this.#setAside(rows[0], "the row was not written by `enqueue`");
       return 0;
     }
@@ -247,7 +247,7 @@ class Mover {
         throw wrongAdapter("binary columns as a Buffer or Uint8Array");
       // End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot have an
       // id twice, and an `--expect` does not see earlier jobs of the same batch.
-      if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isSound(row))) {
+      if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isWellFormed(row))) {
         this.#limit = at;
         return rows.slice(0, at);
       }

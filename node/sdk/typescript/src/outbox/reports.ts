@@ -5,7 +5,7 @@ import { log } from "../log.js";
 
 const QUIET_MS = 60_000;
 
-export class Reports {
+export class ThrottledLog {
   readonly #quietUntilMs = new Map<string, number>();
 
   say(subject: string, text: string, level: "warn" | "error" = "warn"): void {

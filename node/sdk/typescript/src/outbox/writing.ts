@@ -5,11 +5,11 @@ import { capturing } from "../capture.js";
 import type { Stored } from "../store.js";
 import { allReady, type Message } from "../message.js";
 import { type Database, dialectOf, relaying, run } from "./drivers.js";
-import { Reports } from "./reports.js";
+import { ThrottledLog } from "./reports.js";
 
 const ROWS_AT_ONCE = 100;
 const UNSERVED_MS = 30_000;
-const reports = new Reports();
+const reports = new ThrottledLog();
 
 export function usesOutbox(tx: Database | undefined): tx is Database {
   return tx !== undefined && !capturing.messages;
