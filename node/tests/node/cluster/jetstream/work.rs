@@ -193,7 +193,12 @@ async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished()
 
     stream.delete_consumer("worker").await.unwrap();
     expect_delivery(&ordered_consumer(&context).await, (1, 1)).await;
-    assert!(finish(&context, &first).await.unwrap_err().contains("created again"));
+    assert!(
+        finish(&context, &first)
+            .await
+            .unwrap_err()
+            .contains("created again")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
