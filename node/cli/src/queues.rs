@@ -1,7 +1,6 @@
 //! `wiber queues`: lists the queues with their job counts by state, or runs an action on one queue.
 
 mod action;
-mod removal;
 mod texts;
 
 use clap::{Args, Subcommand};
@@ -18,7 +17,7 @@ use crate::{
     listing::Listing,
     nodes::NodesOptions,
     output::{print, warn},
-    settings::{GroupValues, span_or_zero},
+    settings::{GroupValues, SETTINGS_HEADING, span_or_zero},
     topic,
 };
 
@@ -65,7 +64,7 @@ enum Action {
         #[command(flatten)]
         settings: GroupValues,
         /// Keep a done job for this long after its end [default: 1h]
-        #[arg(long, value_name = "TIME", value_parser = span_or_zero)]
+        #[arg(long, value_name = "TIME", value_parser = span_or_zero, help_heading = SETTINGS_HEADING)]
         keep_done: Option<u64>,
     },
     #[command(flatten)]

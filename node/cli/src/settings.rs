@@ -12,6 +12,9 @@ use wiber_protocol::{
 
 use crate::{units, when};
 
+/// The heading of the settings in a command's help.
+pub(crate) const SETTINGS_HEADING: &str = "Settings";
+
 pub(crate) type GroupValues = NamedSettings<0>;
 pub(crate) type TopicValues = NamedSettings<1>;
 pub(crate) type LaneValues = NamedSettings<2>;
@@ -26,7 +29,15 @@ impl<const TABLE: usize> NamedSettings<TABLE> {
 
 impl<const TABLE: usize> Args for NamedSettings<TABLE> {
     fn augment_args(command: Command) -> Command {
-        command.args(Self::FIELDS.iter().map(option))
+        command.args(Self::FIELDS.iter().map(|field| {
+            // Queues and groups have the actions `pause` and `resume`. A lane has only this option.
+            if TABLE == 0 && field.name == "paused" {
+                let help = format!("{}. The usual way is the action `pause`", field.help);
+                option(field).help(help).help_heading("Other ways")
+            } else {
+                option(field).help_heading(SETTINGS_HEADING)
+            }
+        }))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

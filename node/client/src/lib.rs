@@ -64,6 +64,9 @@ mod outside;
 mod own_connection;
 mod people;
 mod publish;
+// For use by the gateway and the `wiber` command only. This module may change with any release.
+#[doc(hidden)]
+pub mod queue_removal;
 mod read;
 mod read_all;
 mod reasons;

@@ -9,6 +9,8 @@ pub mod census;
 pub mod clients;
 pub mod codec;
 pub mod config;
+#[cfg(feature = "dead-topic")]
+pub mod dead_topic;
 pub mod denial;
 pub mod entry;
 pub mod error_kinds;

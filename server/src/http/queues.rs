@@ -1,16 +1,24 @@
-//! The routes that declare, list and pause queues.
+//! The routes that declare, list, pause, purge and delete queues.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde::Serialize;
 use wiber_api::role::UserRole;
+use wiber_client::{
+    Client,
+    queue_removal::{self, RemovalError},
+};
 use wiber_protocol::{
+    dead_topic::dead_letter_topic,
     jobs::{JobsToRun, QUEUE_GROUP, Queue, QueueChanges, queue_defaults},
     line::{MAX_LISTED, check_topic},
     settings::{GroupChanges, GroupPolicy, MAX_KEEP_DONE_MS, TopicPolicy},
 };
 
-use super::{body::JsonBody, queue_jobs::queue_error};
+use super::{
+    body::JsonBody,
+    queue_jobs::{NoKeys, queue_error},
+};
 use crate::{
     openapi::{Routes, Section, schemas::TopicName},
     request::{
@@ -39,6 +47,14 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("POST /api/queues/{queue}/resume", resume)
         .summary("resume_queue", "Resume a queue")
         .errors(&[504])
+        .for_operate("POST /api/queues/{queue}/purge", purge)
+        .summary("purge_queue", "Purge a queue")
+        .details("Cancels all jobs, including delayed and dead ones, and deletes the done ones. Settings and schedules stay.")
+        .errors(&[409, 504])
+        .for_operate("DELETE /api/queues/{name}", delete)
+        .summary("delete_queue", "Delete a queue")
+        .details("Deletes its jobs, settings and schedules. Stop its workers first, or they may create it again.")
+        .errors(&[409, 504])
 }
 
 #[derive(JsonSchema)]
@@ -165,7 +181,7 @@ async fn list(
 #[derive(Serialize, JsonSchema)]
 struct ChangedQueue {
     queue: String,
-    /// `paused` or `resumed`.
+    /// `paused`, `resumed`, `purged` or `deleted`.
     action: &'static str,
 }
 
@@ -206,4 +222,53 @@ async fn resume(
         queue,
         action: "resumed",
     }))
+}
+
+async fn purge(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    _: JsonBody<NoKeys>,
+) -> Result<Json<ChangedQueue>, ApiError> {
+    let (client, name) = (client_of_existing(&gateway, &queue).await?, queue.clone());
+    run_to_end(async move { queue_removal::purge(&client, &name).await }).await?;
+    Ok(Json(ChangedQueue {
+        queue,
+        action: "purged",
+    }))
+}
+
+async fn delete(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<ChangedQueue>, ApiError> {
+    let (client, name) = (client_of_existing(&gateway, &queue).await?, queue.clone());
+    let dead_topic = dead_letter_topic(&name, QUEUE_GROUP);
+    run_to_end(async move { queue_removal::delete(&client, &name, &dead_topic).await }).await?;
+    Ok(Json(ChangedQueue {
+        queue,
+        action: "deleted",
+    }))
+}
+
+/// Returns the client if `queue` exists. This keeps a queue's route from deleting a plain topic of that name.
+async fn client_of_existing(gateway: &GatewayState, queue: &str) -> Result<Client, ApiError> {
+    check_topic(queue)?;
+    let client = gateway.messages.running_client()?;
+    client.find_queue(queue).await?.ok_or_else(ApiError::no_queue)?;
+    Ok(client.clone())
+}
+
+/// Runs `removal` in a task of its own, so that it does not stop between two commits if the HTTP client disconnects.
+async fn run_to_end(
+    removal: impl Future<Output = Result<(), RemovalError>> + Send + 'static,
+) -> Result<(), ApiError> {
+    let ended = tokio::spawn(removal).await;
+    Ok(ended.map_err(|error| {
+        ApiError::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("The request was aborted: {error}."),
+        )
+    })??)
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use wiber_api::service::ServiceError;
 use wiber_client::{
     AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, ResultError,
-    ScheduleError, TopicError, WorkError, WorkRefusal,
+    ScheduleError, TopicError, WorkError, WorkRefusal, queue_removal::RemovalError,
 };
 
 use super::{ErrorCode, ErrorKind};
@@ -308,6 +308,26 @@ impl From<WorkError> for ApiError {
             WorkError::Rejected(reason) => rejected(&reason),
             WorkError::Unknown(reason) => AckError::Unknown(reason).into(),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
+        }
+    }
+}
+
+impl From<RemovalError> for ApiError {
+    fn from(error: RemovalError) -> Self {
+        match error {
+            RemovalError::OtherReader { .. } => {
+                Self::new(StatusCode::CONFLICT, format!("Refused: {error}.")).code("other_reader")
+            }
+            RemovalError::Listing(error) => error.into(),
+            RemovalError::Change(TopicError::NoSuchTopic) => Self::no_queue(),
+            RemovalError::Change(TopicError::Unknown(reason)) => {
+                outcome_unknown_error(format!("It is unknown whether the queue was changed: {reason}."))
+            }
+            // The id appears only in the text for an unknown outcome.
+            RemovalError::Change(error) => topic_error(error, ""),
+            RemovalError::JobsLeft(_) | RemovalError::DeadTopicLeft { .. } => {
+                outcome_unknown_error(format!("Done in part: {error}."))
+            }
         }
     }
 }

@@ -103,8 +103,102 @@ fn a_missing_queue_is_called_a_queue() {
         ("GET", "lanes", ""),
         ("PUT", "lanes/acme", r#"{"weight":5}"#),
         ("GET", "errors", ""),
+        ("POST", "purge", ""),
     ] {
         let error = call(home, &format!("{method} /api/queues/other/{path}"), body, 404);
         assert_eq!(error["code"], "no_queue", "{path}");
     }
+}
+
+/// Gives `queue` a dead, a delayed and a waiting job.
+fn fill(home: &TestGateway, queue: &str) {
+    let post = |verb: &str, body: Value| {
+        call(
+            home,
+            &format!("POST /api/queues/{queue}/{verb}"),
+            &body.to_string(),
+            200,
+        )
+    };
+    post("jobs", json!({"id": "dead"}));
+    let pulled = post("pull", json!({"wait_ms": 20_000}));
+    post("reject", json!({"receipt": pulled["jobs"][0]["receipt"]}));
+    post("jobs", json!({"id": "delayed", "delay_ms": 3_600_000}));
+    post("jobs", json!({"id": "waiting"}));
+    wait_for("the dead job", TIMEOUT, || {
+        (open_jobs(home, queue) == json!([1, 1, 1])).then_some(())
+    });
+}
+
+/// Returns the numbers of dead, delayed and waiting jobs.
+fn open_jobs(home: &TestGateway, queue: &str) -> Value {
+    let of = call(home, &format!("GET /api/queues/{queue}"), "", 200);
+    json!([of["counts"]["dead"], of["scheduled"], of["counts"]["waiting"]])
+}
+
+#[test]
+fn a_purge_cancels_dead_and_delayed_jobs_unless_it_would_hit_more_than_was_meant() {
+    let home = &real_node("");
+    fill(home, "q");
+    // A topic's purge takes a key. Ignoring it here would cancel the jobs of all keys.
+    post(home, "purge", &json!({"key": "ada"}), 422);
+    call(home, "PUT /api/groups/q/audit", "{}", 200);
+    for request in ["POST /api/queues/q/purge", "DELETE /api/queues/q"] {
+        assert_eq!(call(home, request, "", 409)["code"], "other_reader");
+    }
+    assert_eq!(open_jobs(home, "q"), json!([1, 1, 1]));
+    call(home, "DELETE /api/groups/q/audit", "", 200);
+    assert_eq!(
+        call(home, "POST /api/queues/q/purge", "", 200),
+        json!({"queue": "q", "action": "purged"})
+    );
+    assert_eq!(open_jobs(home, "q"), json!([0, 0, 0]));
+}
+
+#[test]
+fn a_deleted_queue_leaves_no_topic_and_a_plain_topic_is_no_queue() {
+    let home = &real_node("");
+    call(home, "PUT /api/topics/plain", "{}", 200);
+    // The long name does not fit into the name of its dead-letter topic.
+    for queue in ["q", &"q".repeat(250)] {
+        fill(home, queue);
+        assert_eq!(
+            call(home, &format!("DELETE /api/queues/{queue}"), "", 200)["action"],
+            "deleted"
+        );
+    }
+    assert_eq!(
+        call(home, "DELETE /api/queues/plain", "", 404)["code"],
+        "no_queue"
+    );
+    let listed = call(home, "GET /api/topics", "", 200);
+    let topics = listed["topics"].as_array().unwrap();
+    assert!(topics.len() == 1 && topics[0]["topic"] == "plain", "{listed}");
+}
+
+#[test]
+fn a_receipt_outlives_the_leader() {
+    let mut home = TestGateway::without_gateway(3);
+    home.start_real_nodes(&[]);
+    let home = &home;
+    let until_ok = |verb: &str, body: Value| {
+        wait_for(verb, TIMEOUT, || {
+            (home
+                .post(&format!("/api/queues/q/{verb}"), &body.to_string())
+                .status
+                == 200)
+                .then_some(())
+        });
+    };
+    until_ok("jobs", json!({"id": "a"}));
+    let job = pull_job(home);
+    let leader = wait_for("a leader", TIMEOUT, || home.cluster.leader_among(&[0, 1, 2]));
+    let leader = &home.nodes[leader].0;
+    assert_eq!(home.post(&format!("/api/nodes/{leader}/kill"), "").status, 200);
+    until_ok("ack", json!({"receipt": job["receipt"], "result": "r"}));
+    let done = call(home, "GET /api/queues/q/jobs/a", "", 200);
+    assert_eq!(
+        (&done["state"], done["attempts"].as_array().map(Vec::len)),
+        (&json!("done"), Some(1))
+    );
 }

@@ -3,10 +3,11 @@
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::json;
-use wiber_client::{Client, JobStatus, JobsToRun, QUEUE_GROUP, Queue};
+use wiber_client::{Client, JobStatus, JobsToRun, QUEUE_GROUP, Queue, queue_removal};
 use wiber_protocol::queue_list::QueueRow;
+use wiber_state::dead_letter_topic;
 
-use super::{removal, texts};
+use super::texts;
 use crate::{
     exit::{UsageError, one_line, usage_error},
     exit_codes,
@@ -123,8 +124,11 @@ impl QueueAction {
                 "resumed"
             }
             Self::Dismiss { harms, .. } => group.dismiss(&harms.parse_harms()).await.map(|()| "dismissed")?,
-            Self::Purge { .. } => removal::purge(client, name).await.map(|()| "purged")?,
-            Self::Delete { .. } => removal::delete(client, name).await.map(|()| "deleted")?,
+            Self::Purge { .. } => queue_removal::purge(client, name).await.map(|()| "purged")?,
+            Self::Delete { .. } => {
+                queue_removal::delete(client, name, &dead_letter_topic(name, QUEUE_GROUP)).await?;
+                "deleted"
+            }
         };
         if is_json {
             print_json(&json!({"queue": name, "action": action}))

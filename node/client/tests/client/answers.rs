@@ -6,8 +6,7 @@ use wiber_client::{DeferScope, Group, JobQuery, JobsToCancel, Letters, PublishEr
 
 use crate::support::{FakeNode, client, options, within_timeout};
 
-const EXPIRED_REPLY: &str =
-    "ERR receipt_expired the record is done or is a dead letter, or its group was moved";
+const EXPIRED_REPLY: &str = "ERR receipt_expired the job is done or dead, or its queue or group was moved";
 
 /// Tests a request whose first attempt is lost: a fake node closes the first connection without answering. On the
 /// second connection, the node expects each command in `replies` and sends the paired reply. Returns a short name for

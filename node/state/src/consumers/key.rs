@@ -2,16 +2,13 @@
 
 use std::sync::{Arc, LazyLock};
 
+pub use wiber_protocol::dead_topic::dead_letter_topic;
 use wiber_protocol::{
     codec::Compact,
-    group_op::{MAX_GROUP_BYTES, nats_consumer, nats_group},
+    group_op::{nats_consumer, nats_group},
     jobs::QUEUE_GROUP,
-    record::MAX_TOPIC_BYTES,
     wire,
 };
-
-/// The length of the hash in a shortened name, in hexadecimal digits.
-const HASH_DIGITS: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -78,28 +75,4 @@ impl Key {
     pub fn dead_topic(&self) -> String {
         dead_letter_topic(&self.topic, &self.name)
     }
-}
-
-/// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If that name is too long, a hash replaces
-/// the end of `<topic>`. An overlong name of a NATS consumer is shortened in the same way.
-pub fn dead_letter_topic(topic: &str, group: &str) -> String {
-    let name = format!("dead.{topic}.{group}");
-    if name.len() <= MAX_TOPIC_BYTES {
-        return name;
-    }
-    let shortened = |text: &str, bytes: usize| {
-        if text.len() <= bytes {
-            return text.to_owned();
-        }
-        let (kept, hash) = (
-            text.floor_char_boundary(bytes - "~".len() - HASH_DIGITS),
-            blake3::hash(text.as_bytes()).to_hex(),
-        );
-        format!("{}~{}", &text[..kept], &hash[..HASH_DIGITS])
-    };
-    let group = shortened(group, MAX_GROUP_BYTES);
-    format!(
-        "dead.{}.{group}",
-        shortened(topic, MAX_TOPIC_BYTES - "dead..".len() - group.len())
-    )
 }

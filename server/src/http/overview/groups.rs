@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use schemars::JsonSchema;
 use wiber_api::{role::UserRole, service::ServiceError, words::percent_encode};
 use wiber_protocol::{
+    dead_topic::dead_letter_topic,
     group_report::{GroupList, GroupReport, TopicGroups, keep_most_lagging, nats_group},
     life::Life,
     line::{check_group, check_topic},
@@ -111,7 +112,7 @@ async fn from_listings(
     let details = client.topic(topic).await?.unwrap_or_default();
     let groups = lines.into_iter().map(|summary| GroupReport {
         undelivered_from: summary.next_offset + summary.outstanding,
-        dead_topic: format!("dead.{topic}.{}", summary.group),
+        dead_topic: dead_letter_topic(topic, &summary.group),
         counts: counts[&summary.group],
         summary,
         ..GroupReport::default()
