@@ -223,6 +223,28 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_help_of_a_queue_keeps_settings_other_ways_and_the_connection_apart() {
+        for words in [
+            &["wiber", "work", "--help"][..],
+            &["wiber", "queues", "set", "--help"],
+        ] {
+            let help = Args::try_parse_from(words).unwrap_err().to_string();
+            for (option, heading) in [
+                ("--rate ", "Settings:"),
+                ("--keep-done ", "Settings:"),
+                ("--paused ", "Other ways:"),
+                ("--addr ", "Options for the connection:"),
+            ] {
+                let section = help.split("\n\n").find(|section| section.starts_with(heading));
+                assert!(
+                    section.is_some_and(|text| text.contains(option)),
+                    "{option}: {help}"
+                );
+            }
+        }
+    }
+
     fn bench(words: &[&str]) -> Result<BenchOptions, String> {
         match Args::try_parse_from([&["wiber", "bench"], words].concat()) {
             Ok(Args {

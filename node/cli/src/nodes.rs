@@ -37,6 +37,9 @@ pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command, quoted};
 /// Timeout for the check whether a node accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The heading of these options in the help of every command.
+const CONNECTION_HEADING: &str = "Options for the connection";
+
 /// The command-line options that select the nodes.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct NodesOptions {
@@ -45,23 +48,23 @@ pub(crate) struct NodesOptions {
         long,
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        global = true,
+        global = true, help_heading = CONNECTION_HEADING,
         conflicts_with = "config"
     )]
     pub addr: Vec<String>,
     /// The cluster's configuration file [default: the first of `WIBER_ADDR`, `WIBER_CONFIG`, config/cluster.yaml, the running
     /// `wiber up`, /etc/wiber/cluster.yaml]
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = CONNECTION_HEADING)]
     pub config: Option<PathBuf>,
     /// Connect with TLS, and trust this CA [default: `WIBER_TLS_CA`, else ca.pem in the configuration's `tls.dir`]
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = CONNECTION_HEADING)]
     tls_ca: Option<PathBuf>,
     /// Log in as this user [default: `WIBER_USER`]
-    #[arg(long, value_name = "NAME", global = true)]
+    #[arg(long, value_name = "NAME", global = true, help_heading = CONNECTION_HEADING)]
     user: Option<String>,
     /// The file with the user's password [default: `WIBER_PASSWORD_FILE`, the text in `WIBER_PASSWORD`, or the user's file
     /// in `tls.dir`]
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = CONNECTION_HEADING)]
     password_file: Option<PathBuf>,
     /// The source is chosen once, so that a running command never changes to another cluster.
     #[arg(skip)]

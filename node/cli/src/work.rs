@@ -26,7 +26,7 @@ use crate::{
     nodes::NodesOptions,
     output::warn,
     runtime,
-    settings::span_or_zero,
+    settings::{SETTINGS_HEADING, span_or_zero},
     sub::ConnectionReport,
     topic, when,
 };
@@ -36,6 +36,8 @@ use crate::{
 Examples:
   wiber work images -- ./resize.sh
   wiber work words --parallel 4 --output shouted -- tr a-z A-Z
+
+A given setting changes the queue for all of its workers, as `wiber queues set` does.
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
 and, if the job has them, WIBER_KEY, WIBER_JOB_NAME, TRACEPARENT and TRACESTATE. For a queue, WIBER_TOPIC is the queue, WIBER_ID the \
@@ -77,7 +79,7 @@ pub(crate) struct WorkOptions {
     #[command(flatten)]
     settings: SettingsOptions,
     /// Keep a done job of the queue for this long after its end [default: 1h]
-    #[arg(long, value_name = "TIME", value_parser = span_or_zero, conflicts_with = "group")]
+    #[arg(long, value_name = "TIME", value_parser = span_or_zero, conflicts_with = "group", help_heading = SETTINGS_HEADING)]
     keep_done: Option<u64>,
     #[command(flatten)]
     nodes: NodesOptions,
