@@ -164,6 +164,9 @@ test('the page follows a job through a failure, its children and a signal', asyn
     await expect.poll(() => bills.heldUp('b1')).toContain('a dead job parks its key');
     await dashboard.open('/queues/bills');
     await expect(region(page, 'Parked keys')).toContainText('job b0');
+    await dashboard.open('/queues/bills/job?id=b1');
+    await page.getByRole('link', { name: 'b0', exact: true }).click();
+    await expect(page).toHaveURL(/\/queues\/bills\/job\?id=b0/);
   });
 
   await test.step('the search goes on by itself, can be stopped, and shows the match', async () => {

@@ -149,7 +149,7 @@ pub(super) fn job_headline(
                 markup!("A limit of its topic, its time to live or the cluster’s retention has deleted it.");
             headline_parts("was lost", " before its end", gloss).with_ticking(ended)
         }
-        _ => waiting_headline(job, queue).with_ticking(
+        _ => waiting_headline(queue_name, job, queue).with_ticking(
             job.enqueued_ms
                 .map(|ms| format!("It was enqueued {}.", clock.ago(ms))),
         ),
@@ -226,7 +226,7 @@ fn blocked_headline(job: &JobRecord, gloss: Markup) -> HeadlineParts {
     headline_parts(verb, &words[verb.len()..], gloss)
 }
 
-fn waiting_headline(job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
+fn waiting_headline(queue_name: &str, job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
     let load = queue.map(|queue| {
         let (running, waiting) = (
             count_with_noun(queue.counts.running, "running job", "running jobs"),
@@ -239,7 +239,13 @@ fn waiting_headline(job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
         .as_ref()
         .filter(|_| blocking_reason(job).is_some_and(|words| words.contains("its key")));
     let key = key.map(|key| markup!("See {}.", anchor(&pages::search(key), "the jobs with this key")));
-    blocked_headline(job, key.or(load).unwrap_or_default())
+    let dead = job.parked_by.as_ref().map(|id| {
+        markup!(
+            "The dead job {} has the same key.",
+            anchor(&pages::job(queue_name, id, None), id)
+        )
+    });
+    blocked_headline(job, dead.or(key).or(load).unwrap_or_default())
 }
 
 fn delayed_headline(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {

@@ -317,6 +317,9 @@ pub struct JobRecord {
     /// Why a job with steps makes no progress, for example because the queue of its children has no worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
+    /// The id of the dead job that parks this job's key. Only a job's outline has this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parked_by: Option<String>,
 }
 
 /// Selects jobs of a queue. A job must meet all conditions.

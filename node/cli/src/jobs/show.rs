@@ -47,8 +47,8 @@ impl ShowOptions {
                     .outline()
                     .await
                 {
-                    Ok(outline) => job.held_up = outline.and_then(|of| of.held_up),
-                    Err(WorkError::Rejected(_)) => {}
+                    Ok(Some(outline)) => (job.held_up, job.parked_by) = (outline.held_up, outline.parked_by),
+                    Ok(None) | Err(WorkError::Rejected(_)) => {}
                     Err(error) => warn(&format!("it is not known why the job waits: {error}")),
                 }
             }
@@ -84,6 +84,7 @@ fn describe_job(job: &JobRecord) -> String {
         ("state", Some(job.state.word().to_owned())),
         ("sleeps for", job.sleeps_in.as_ref().map(steps::describe_wait)),
         ("held up", job.held_up.clone()),
+        ("parked by", job.parked_by.clone()),
         ("progress", job.progress.as_ref().map(steps::progress)),
         ("parent", job.parent.as_ref().map(steps::parent)),
         ("replaced by", job.successor.clone()),

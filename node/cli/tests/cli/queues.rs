@@ -441,3 +441,32 @@ fn a_lane_a_deferral_and_a_failing_job_need_no_command_for_groups() {
             .then_some(())
     });
 }
+
+#[test]
+fn a_job_behind_a_parked_key_names_the_dead_job() {
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q --order key --on-exhausted hold --max-deliveries 1");
+    for (id, key) in [
+        ("ada-1", "ada"),
+        ("bob-1", "bob"),
+        ("ada-2", "ada"),
+        ("bob-2", "bob"),
+    ] {
+        cluster.ok(&format!("jobs add q x --id {id} --key {key}"));
+    }
+    let parked_by = |id: &str| {
+        let shown = cluster.ok(&format!("jobs show q {id}"));
+        let value = shown.lines().find_map(|line| line.strip_prefix("parked by"));
+        value.map(|id| id.trim().to_owned())
+    };
+    assert_eq!(parked_by("ada-2"), None);
+    let failing = worker(&cluster, "--parallel 1", "exit 1");
+    await_count(&cluster, "dead", 2);
+    cluster.ok("queues pause q");
+    drop(failing);
+    assert_eq!(parked_by("ada-2").as_deref(), Some("ada-1"));
+    assert_eq!(parked_by("bob-2").as_deref(), Some("bob-1"));
+    assert_eq!(parked_by("bob-1"), None);
+    cluster.ok("jobs cancel q ada-1");
+    assert_eq!(parked_by("ada-2"), None);
+}

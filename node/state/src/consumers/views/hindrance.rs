@@ -8,6 +8,14 @@ use crate::{
 };
 
 impl Consumer {
+    /// Returns the offset of the dead job that parks the key of the job at `offset`. That can be this job itself.
+    pub(crate) fn parking_job(&self, key: &Key, topics: &Topics, offset: u64) -> Option<u64> {
+        let source = self.source(key, topics);
+        let own_key: &str = source.record_key(offset, self.dead_letter_offset(offset))?;
+        self.parked_jobs()
+            .find_map(|(letter, parked)| (parked == own_key).then_some(letter.offset))
+    }
+
     /// Returns why an open job does not start, as a phrase such as "waits for its next attempt". Returns `None` if
     /// nothing special blocks the job.
     pub(crate) fn wait_explanation(
@@ -32,7 +40,7 @@ impl Consumer {
         let causes = [
             (settings.paused, "cannot start, because its queue is paused"),
             (
-                waits_for_key && self.parked_jobs().any(|(_, parked)| Some(parked) == own_key),
+                waits_for_key && self.parking_job(key, topics, offset).is_some(),
                 "cannot start, because a dead job parks its key: retry or cancel the dead job",
             ),
             (

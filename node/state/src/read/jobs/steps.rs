@@ -171,14 +171,20 @@ impl State {
         });
     }
 
-    /// Sets `record.held_up` to the reason why a waiting or retrying job cannot start. Does nothing if the job only
-    /// needs a free worker.
+    /// Sets `record.held_up` to the reason why a waiting or retrying job cannot start, and `record.parked_by` if a dead
+    /// job parks its key. Does nothing if the job only needs a free worker.
     pub fn add_blocking_reason(&self, queue: &str, record: &mut JobRecord, now_ms: u64) {
         let key = crate::Key::queue(queue);
         if let Some((group, offset)) = self.consumers.get(&key).zip(record.offset)
             && let Some(cause) = group.wait_explanation(&key, &self.topics, offset, now_ms)
         {
             record.held_up = Some(format!("the job {cause}"));
+            let dead = group.parking_job(&key, &self.topics, offset);
+            record.parked_by = dead
+                .zip(self.jobs.register_number(queue))
+                .and_then(|(dead, number)| self.jobs.cards.get(number, Slot::Offset(dead)))
+                .map(|card| card.id)
+                .filter(|id| !id.is_empty());
         }
     }
 
