@@ -36,6 +36,7 @@ mod page_data;
 mod prefix;
 mod queue_jobs;
 mod queues;
+mod receipt_errors;
 mod recording;
 mod records;
 mod rest;

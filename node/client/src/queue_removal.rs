@@ -4,6 +4,7 @@
 use wiber_protocol::{
     job::{JobFilter, JobStatus},
     jobs::QUEUE_GROUP,
+    queue_list::QueueRow,
     topic_op::TopicAction,
 };
 
@@ -12,6 +13,12 @@ use crate::{Client, ReadError, TopicChange, TopicError, WorkError};
 /// Why a queue was not purged or deleted, or only in part.
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalError {
+    /// No queue has this name. A topic of this name stays as it is.
+    #[error("there is no such queue")]
+    NoQueue,
+    /// The queue could not be looked up. Nothing was deleted.
+    #[error(transparent)]
+    Lookup(#[from] WorkError),
     /// Another consumer group would lose its records.
     #[error(
         "nothing was deleted, because the group {group} also reads {topic}; delete that group first, or purge or delete the topic for all groups"
@@ -22,45 +29,46 @@ pub enum RemovalError {
         /// The other group.
         group: String,
     },
-    /// The topic's groups could not be listed. Nothing was deleted.
+    /// Topics or groups could not be listed. Nothing was deleted.
     #[error(transparent)]
     Listing(#[from] ReadError),
     /// The queue's topic was not changed, or that is unknown.
     #[error(transparent)]
     Change(#[from] TopicError),
     /// The queue's topic is purged, but the other jobs were not cancelled.
-    #[error("the queue is purged, but delayed or dead jobs may be left, so purge it again: {0}")]
+    #[error("the queue is purged, but running, delayed or dead jobs may be left, so purge it again: {0}")]
     JobsLeft(WorkError),
     /// The queue is deleted, but its dead-letter topic was not.
-    #[error("the queue is deleted, but its dead jobs may be left, so delete the topic {topic}: {reason}")]
+    #[error(
+        "the queue is deleted, but its dead jobs may be left in the topic {topic}, so delete the queue again: {error}"
+    )]
     DeadTopicLeft {
         /// The dead-letter topic.
         topic: String,
         /// Why the topic was not deleted.
-        reason: String,
+        error: TopicError,
     },
 }
 
-/// Cancels all jobs of `queue`, including the delayed and dead ones, and deletes the done ones.
+/// Cancels all jobs of `queue`, including the running, delayed and dead ones, and deletes the done ones.
 pub async fn purge(client: &Client, queue: &str) -> Result<(), RemovalError> {
+    client.find_queue(queue).await?.ok_or(RemovalError::NoQueue)?;
     refuse_other_readers(client, queue, Some(QUEUE_GROUP)).await?;
     let all = TopicAction::Purge {
         before: None,
         key: None,
     };
     client.change_topic(&TopicChange::new(queue, all)).await?;
-    cancel_delayed_and_dead(client, queue)
+    cancel_remaining(client, queue)
         .await
         .map_err(RemovalError::JobsLeft)
 }
 
-async fn cancel_delayed_and_dead(client: &Client, queue: &str) -> Result<(), WorkError> {
-    let left = client.find_queue(queue).await?.unwrap_or_default();
-    for (state, count) in [
-        (JobStatus::Delayed, left.scheduled),
-        (JobStatus::Dead, left.counts.dead),
-    ] {
-        if count > 0 {
+/// Cancels the jobs that a purge of the topic leaves. Dead jobs come last, because a running job can die meanwhile.
+async fn cancel_remaining(client: &Client, queue: &str) -> Result<(), WorkError> {
+    for state in [JobStatus::Running, JobStatus::Delayed, JobStatus::Dead] {
+        let left = client.find_queue(queue).await?.unwrap_or_default();
+        if QueueRow::new(left, None).counts.of(state) > 0 {
             let mut filter = JobFilter::default();
             filter.state = Some(state);
             client.cancel_matching(queue, &filter).await?;
@@ -69,27 +77,26 @@ async fn cancel_delayed_and_dead(client: &Client, queue: &str) -> Result<(), Wor
     Ok(())
 }
 
-/// Deletes `queue` with its jobs, settings and schedules, and then its dead-letter topic `dead_topic`.
+/// Deletes `queue` with its jobs, settings and schedules, and then its dead-letter topic `dead_topic`. If only that
+/// topic is left, deletes it, so a repeated call completes an interrupted one.
 pub async fn delete(client: &Client, queue: &str, dead_topic: &str) -> Result<(), RemovalError> {
-    refuse_other_readers(client, queue, Some(QUEUE_GROUP)).await?;
+    let exists = client.find_queue(queue).await?.is_some();
+    if !exists && (client.topic(queue).await?.is_some() || client.topic(dead_topic).await?.is_none()) {
+        return Err(RemovalError::NoQueue);
+    }
     refuse_other_readers(client, dead_topic, None).await?;
     let deletion = |topic| TopicChange::new(topic, TopicAction::Delete);
-    let deleted = client.change_topic(&deletion(queue)).await;
-    deleted.map_err(|error| match error {
-        TopicError::Unknown(reason) => TopicError::Unknown(format!(
-            "{reason}; if the queue is gone, also delete the topic {dead_topic}"
-        )),
-        other => other,
-    })?;
-    let left = |reason: String| RemovalError::DeadTopicLeft {
-        topic: dead_topic.to_owned(),
-        reason,
-    };
-    // Check first that the topic exists. A user may have the right to delete the queue, but not that topic.
-    let found = client.topic(dead_topic).await;
-    if found.map_err(|error| left(error.to_string()))?.is_some() {
+    if exists {
+        refuse_other_readers(client, queue, Some(QUEUE_GROUP)).await?;
+        client.change_topic(&deletion(queue)).await?;
+    }
+    // Skip a missing topic, because the user may lack the right to delete it. If the lookup fails, try the deletion.
+    if client.topic(dead_topic).await != Ok(None) {
         let deleted = client.change_topic(&deletion(dead_topic)).await;
-        deleted.map_err(|error| left(error.to_string()))?;
+        deleted.map_err(|error| RemovalError::DeadTopicLeft {
+            topic: dead_topic.to_owned(),
+            error,
+        })?;
     }
     Ok(())
 }

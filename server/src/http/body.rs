@@ -167,6 +167,30 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
+/// Refuses a body with any key. A route that deletes data takes this, so that it never ignores a filter.
+pub(super) struct NoBody;
+
+impl FromParams for NoBody {
+    const NAMES: &'static [&'static str] = &[];
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(_: &Params) -> Result<Self, ApiError> {
+        Ok(Self)
+    }
+}
+
+impl<S: Send + Sync> FromRequest<S> for NoBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        JsonBody::from_request(request, state)
+            .await
+            .map(|JsonBody(none)| none)
+    }
+}
+
+impl Describe for NoBody {}
+
 impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.set_body(

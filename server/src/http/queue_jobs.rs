@@ -114,7 +114,7 @@ async fn show(
 
 /// An empty body, or `{}`.
 #[derive(JsonSchema)]
-pub(super) struct NoKeys {}
+struct NoKeys {}
 
 impl FromParams for NoKeys {
     const NAMES: &'static [&'static str] = &[];

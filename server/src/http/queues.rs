@@ -4,10 +4,7 @@ use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde::Serialize;
 use wiber_api::role::UserRole;
-use wiber_client::{
-    Client,
-    queue_removal::{self, RemovalError},
-};
+use wiber_client::queue_removal::{self, RemovalError};
 use wiber_protocol::{
     dead_topic::dead_letter_topic,
     jobs::{JobsToRun, QUEUE_GROUP, Queue, QueueChanges, queue_defaults},
@@ -16,8 +13,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    body::JsonBody,
-    queue_jobs::{NoKeys, queue_error},
+    body::{JsonBody, NoBody},
+    queue_jobs::queue_error,
 };
 use crate::{
     openapi::{Routes, Section, schemas::TopicName},
@@ -49,7 +46,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[504])
         .for_operate("POST /api/queues/{queue}/purge", purge)
         .summary("purge_queue", "Purge a queue")
-        .details("Cancels all jobs, including delayed and dead ones, and deletes the done ones. Settings and schedules stay.")
+        .details("Cancels all jobs, including running, delayed and dead ones, and deletes the done ones. Settings and schedules stay. A repeat also cancels the jobs that were added meanwhile.")
         .errors(&[409, 504])
         .for_operate("DELETE /api/queues/{name}", delete)
         .summary("delete_queue", "Delete a queue")
@@ -228,9 +225,10 @@ async fn purge(
     State(gateway): State<GatewayState>,
     PathOf(queue): PathOf<String>,
     _: QueryOf<NoParams>,
-    _: JsonBody<NoKeys>,
+    _: NoBody,
 ) -> Result<Json<ChangedQueue>, ApiError> {
-    let (client, name) = (client_of_existing(&gateway, &queue).await?, queue.clone());
+    check_topic(&queue)?;
+    let (client, name) = (gateway.messages.running_client()?.clone(), queue.clone());
     run_to_end(async move { queue_removal::purge(&client, &name).await }).await?;
     Ok(Json(ChangedQueue {
         queue,
@@ -242,22 +240,16 @@ async fn delete(
     State(gateway): State<GatewayState>,
     PathOf(queue): PathOf<String>,
     _: QueryOf<NoParams>,
+    _: NoBody,
 ) -> Result<Json<ChangedQueue>, ApiError> {
-    let (client, name) = (client_of_existing(&gateway, &queue).await?, queue.clone());
+    check_topic(&queue)?;
+    let (client, name) = (gateway.messages.running_client()?.clone(), queue.clone());
     let dead_topic = dead_letter_topic(&name, QUEUE_GROUP);
     run_to_end(async move { queue_removal::delete(&client, &name, &dead_topic).await }).await?;
     Ok(Json(ChangedQueue {
         queue,
         action: "deleted",
     }))
-}
-
-/// Returns the client if `queue` exists. This keeps a queue's route from deleting a plain topic of that name.
-async fn client_of_existing(gateway: &GatewayState, queue: &str) -> Result<Client, ApiError> {
-    check_topic(queue)?;
-    let client = gateway.messages.running_client()?;
-    client.find_queue(queue).await?.ok_or_else(ApiError::no_queue)?;
-    Ok(client.clone())
 }
 
 /// Runs `removal` in a task of its own, so that it does not stop between two commits if the HTTP client disconnects.

@@ -57,6 +57,11 @@ impl ApiError {
         }
     }
 
+    /// Returns whether the error's `detail` contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.detail.contains(text)
+    }
+
     /// Adds a key to the JSON object of the answer.
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.fields.insert(key, value.into());
@@ -318,13 +323,21 @@ impl From<RemovalError> for ApiError {
             RemovalError::OtherReader { .. } => {
                 Self::new(StatusCode::CONFLICT, format!("Refused: {error}.")).code("other_reader")
             }
+            RemovalError::NoQueue | RemovalError::Change(TopicError::NoSuchTopic) => Self::no_queue(),
+            RemovalError::Lookup(error) => error.into(),
             RemovalError::Listing(error) => error.into(),
-            RemovalError::Change(TopicError::NoSuchTopic) => Self::no_queue(),
-            RemovalError::Change(TopicError::Unknown(reason)) => {
-                outcome_unknown_error(format!("It is unknown whether the queue was changed: {reason}."))
-            }
+            RemovalError::Change(TopicError::Unknown(reason)) => outcome_unknown_error(format!(
+                "It is unknown whether the queue was changed: {reason}. Repeat the request."
+            )),
             // The id appears only in the text for an unknown outcome.
             RemovalError::Change(error) => topic_error(error, ""),
+            RemovalError::DeadTopicLeft {
+                error: TopicError::DeleteDenied | TopicError::Rejected(_),
+                ..
+            }
+            | RemovalError::JobsLeft(WorkError::Rejected(_)) => {
+                Self::new(StatusCode::CONFLICT, format!("Done in part: {error}."))
+            }
             RemovalError::JobsLeft(_) | RemovalError::DeadTopicLeft { .. } => {
                 outcome_unknown_error(format!("Done in part: {error}."))
             }

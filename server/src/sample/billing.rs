@@ -21,6 +21,7 @@ use wiber_client::{
     WorkerInfo,
 };
 use wiber_protocol::{
+    dead_topic::dead_letter_topic,
     job::HEADER_JOB_NAME,
     jobs::{QueueChanges, RESULTS_PREFIX},
     topic_op::Setting,
@@ -45,7 +46,7 @@ const DIGEST_SCHEDULE: &str = "digest";
 /// when it needs them.
 pub(super) fn companion_topics(queue: &str) -> [String; 2] {
     [
-        format!("dead.{queue}.{QUEUE_GROUP}"),
+        dead_letter_topic(queue, QUEUE_GROUP),
         format!("{RESULTS_PREFIX}{queue}"),
     ]
 }

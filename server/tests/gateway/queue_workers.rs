@@ -142,6 +142,7 @@ fn a_purge_cancels_dead_and_delayed_jobs_unless_it_would_hit_more_than_was_meant
     fill(home, "q");
     // A topic's purge takes a key. Ignoring it here would cancel the jobs of all keys.
     post(home, "purge", &json!({"key": "ada"}), 422);
+    call(home, "DELETE /api/queues/q", r#"{"state":"dead"}"#, 422);
     call(home, "PUT /api/groups/q/audit", "{}", 200);
     for request in ["POST /api/queues/q/purge", "DELETE /api/queues/q"] {
         assert_eq!(call(home, request, "", 409)["code"], "other_reader");
@@ -174,6 +175,62 @@ fn a_deleted_queue_leaves_no_topic_and_a_plain_topic_is_no_queue() {
     let listed = call(home, "GET /api/topics", "", 200);
     let topics = listed["topics"].as_array().unwrap();
     assert!(topics.len() == 1 && topics[0]["topic"] == "plain", "{listed}");
+}
+
+#[test]
+fn a_repeated_deletion_removes_the_dead_jobs_that_the_first_has_left() {
+    let home = &real_node("");
+    fill(home, "q");
+    let protect = |is_on: bool| {
+        call(
+            home,
+            "PATCH /api/topics/dead.q.workers",
+            &json!({"deny_delete": is_on}).to_string(),
+            200,
+        )
+    };
+    protect(true);
+    let partial = call(home, "DELETE /api/queues/q", "", 409);
+    assert!(
+        partial["detail"].as_str().unwrap().contains("dead.q.workers"),
+        "{partial}"
+    );
+    protect(false);
+    call(home, "DELETE /api/queues/q", "", 200);
+    call(home, "GET /api/topics/dead.q.workers", "", 404);
+    assert_eq!(call(home, "DELETE /api/queues/q", "", 404)["code"], "no_queue");
+}
+
+#[test]
+fn a_purge_cancels_a_running_job_so_that_it_adds_no_further_one() {
+    let home = &real_node("");
+    post(home, "jobs", &json!({"id": "a"}), 200);
+    let end = json!({"receipt": pull_job(home)["receipt"], "messages": [{"topic": "q"}]});
+    post(home, "purge", &json!({}), 200);
+    assert_eq!(post(home, "ack", &end, 409)["code"], "cancelled");
+    assert_eq!(open_jobs(home, "q"), json!([0, 0, 0]));
+}
+
+#[test]
+fn a_receipt_for_a_mistyped_queue_is_not_called_expired() {
+    let home = &real_node("");
+    post(home, "jobs", &json!({"id": "a"}), 200);
+    call(home, "PUT /api/queues/other", "", 200);
+    let receipt = json!({"receipt": pull_job(home)["receipt"]}).to_string();
+    for verb in ["ack", "nack", "extend", "reject", "steps"] {
+        let code = |queue: &str, status| {
+            call(
+                home,
+                &format!("POST /api/queues/{queue}/{verb}"),
+                &receipt,
+                status,
+            )["code"]
+                .take()
+        };
+        assert_eq!(code("typo", 404), "no_queue", "{verb}");
+        assert_eq!(code("other", 409), "receipt_expired", "{verb}");
+    }
+    call(home, "POST /api/queues/q/ack", &receipt, 200);
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! The actions of `wiber queues` that apply to an existing queue.
 
-use anyhow::Context as _;
+use anyhow::bail;
 use clap::Subcommand;
 use serde_json::json;
-use wiber_client::{Client, JobStatus, JobsToRun, QUEUE_GROUP, Queue, queue_removal};
+use wiber_client::{
+    Client, JobStatus, JobsToRun, QUEUE_GROUP, Queue,
+    queue_removal::{self, RemovalError},
+};
 use wiber_protocol::queue_list::QueueRow;
 use wiber_state::dead_letter_topic;
 
@@ -37,7 +40,7 @@ pub(super) enum QueueAction {
         #[arg(long)]
         now: bool,
     },
-    /// Cancel all jobs, including delayed and dead ones, and delete the done ones. Settings and schedules stay
+    /// Cancel all jobs, including running, delayed and dead ones, and delete the done ones. Settings and schedules stay
     #[command(after_help = exit_codes!("if the queue was emptied", "if not"))]
     Purge {
         #[command(flatten)]
@@ -99,10 +102,12 @@ impl QueueAction {
         | Self::Lane { queue, .. }
         | Self::Dismiss { queue, .. }) = self;
         let name = &queue.name;
-        let found = client
-            .find_queue(name)
-            .await?
-            .with_context(|| queue.queue_not_found_text())?;
+        let found = match client.find_queue(name).await? {
+            Some(found) => found,
+            // An interrupted deletion can leave the dead jobs of a queue that is gone.
+            None if matches!(self, Self::Delete { .. }) => Queue::default(),
+            None => bail!(queue.queue_not_found_text()),
+        };
         let (group, of) = (client.group(name, QUEUE_GROUP), Consumer::of_queue(name));
         let action = match self.clone() {
             Self::Show(_) if is_json => return print_json(&found),
@@ -126,8 +131,10 @@ impl QueueAction {
             Self::Dismiss { harms, .. } => group.dismiss(&harms.parse_harms()).await.map(|()| "dismissed")?,
             Self::Purge { .. } => queue_removal::purge(client, name).await.map(|()| "purged")?,
             Self::Delete { .. } => {
-                queue_removal::delete(client, name, &dead_letter_topic(name, QUEUE_GROUP)).await?;
-                "deleted"
+                match queue_removal::delete(client, name, &dead_letter_topic(name, QUEUE_GROUP)).await {
+                    Err(RemovalError::NoQueue) => bail!(queue.queue_not_found_text()),
+                    deleted => deleted.map(|()| "deleted")?,
+                }
             }
         };
         if is_json {

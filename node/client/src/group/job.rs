@@ -151,7 +151,7 @@ impl JobHandle {
     }
 
     /// Like [`Self::get`], but cheap enough for polling: the details omit the job's key, options, data, result and
-    /// errors. The field `held_up` explains why a waiting job does not start.
+    /// errors. The fields `held_up` and `parked_by` explain why a waiting job does not start.
     ///
     /// A handle that has the job's serial number needs no job id for this call.
     pub async fn outline(&self) -> Result<Option<JobRecord>, WorkError> {

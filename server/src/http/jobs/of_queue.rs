@@ -16,6 +16,7 @@ use crate::{
     http::{
         body::JsonBody,
         groups::{Changed, group_of_queue, with_queue_errors},
+        receipt_errors::ReceiptErrors,
     },
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
@@ -32,9 +33,12 @@ pub(super) fn routes() -> Routes<GatewayState> {
             "The job's end, its result and the `messages` are one commit. A repeat gets the first answer.",
         )
         .errors(&[409, 504, 507])
-        .for_publish("POST /api/queues/{queue}/nack", |gateway, queue, query, body| {
-            job_answer(super::nack(gateway, group_of_queue(queue), query, body))
-        })
+        .for_publish(
+            "POST /api/queues/{queue}/nack",
+            |errors, gateway, queue, query, body| {
+                job_answer(errors, super::nack(gateway, group_of_queue(queue), query, body))
+            },
+        )
         .summary("nack_job", "Report a failed attempt")
         .details("The job runs again after the delay. After its last attempt, it is dead.")
         .errors(&[409, 504])
@@ -44,8 +48,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[409, 504])
         .for_publish(
             "POST /api/queues/{queue}/extend",
-            |gateway, queue, query, body| {
-                job_answer(super::extend(gateway, group_of_queue(queue), query, body))
+            |errors, gateway, queue, query, body| {
+                job_answer(errors, super::extend(gateway, group_of_queue(queue), query, body))
             },
         )
         .summary("extend_job", "Extend a job's deadline")
@@ -53,8 +57,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[409, 504])
         .for_publish(
             "POST /api/queues/{queue}/reject",
-            |gateway, queue, query, body| {
-                job_answer(super::reject(gateway, group_of_queue(queue), query, body))
+            |errors, gateway, queue, query, body| {
+                job_answer(errors, super::reject(gateway, group_of_queue(queue), query, body))
             },
         )
         .summary("reject_job", "Reject a job")
@@ -145,9 +149,10 @@ struct AnsweredJob {
 
 /// Awaits the handler of a group's route, and converts its `Changed` into an `AnsweredJob`.
 async fn job_answer(
+    errors: ReceiptErrors,
     handler: impl Future<Output = Result<Json<Changed>, ApiError>>,
 ) -> Result<Json<AnsweredJob>, ApiError> {
-    let Json(changed) = with_queue_errors(handler).await?;
+    let Json(changed) = errors.explain(handler).await?;
     Ok(Json(AnsweredJob {
         queue: changed.topic,
         action: changed.action,
@@ -179,6 +184,7 @@ from_params!(AckJob {
 });
 
 async fn ack(
+    errors: ReceiptErrors,
     gateway: State<GatewayState>,
     queue: PathOf<String>,
     query: QueryOf<NoParams>,
@@ -193,7 +199,11 @@ async fn ack(
         offset: None,
         through: None,
     };
-    job_answer(super::ack(gateway, group_of_queue(queue), query, JsonBody(ack))).await
+    job_answer(
+        errors,
+        super::ack(gateway, group_of_queue(queue), query, JsonBody(ack)),
+    )
+    .await
 }
 
 /// Which jobs are held back when a job is deferred: only that job, its whole lane, or its whole queue.
@@ -222,6 +232,7 @@ from_params!(DeferJob {
 });
 
 async fn defer(
+    errors: ReceiptErrors,
     gateway: State<GatewayState>,
     queue: PathOf<String>,
     query: QueryOf<NoParams>,
@@ -236,11 +247,9 @@ async fn defer(
             DeferJobScope::Queue => DeferScope::Group,
         }),
     };
-    job_answer(super::defer(
-        gateway,
-        group_of_queue(queue),
-        query,
-        JsonBody(defer),
-    ))
+    job_answer(
+        errors,
+        super::defer(gateway, group_of_queue(queue), query, JsonBody(defer)),
+    )
     .await
 }

@@ -11,7 +11,7 @@ use wiber_protocol::{jobs::MAX_LISTED_JOBS, line::check_name};
 use super::{filtered::states, no_job, queue_error, step_writes::Handler};
 use crate::{
     connections::Connection,
-    http::{body::JsonBody, groups::with_queue_errors},
+    http::{body::JsonBody, receipt_errors::ReceiptErrors},
     openapi::{Routes, Section},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
@@ -22,17 +22,19 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("list_steps", "List the steps of a job with their values")
         .for_publish("GET /api/queues/{queue}/jobs/{id}/children/{join}", children)
         .summary("list_children", "List the children of a join with their results")
-        .for_publish("POST /api/queues/{queue}/steps", |handler, body| {
-            with_queue_errors(own_steps(handler, body))
-        })
+        .for_publish(
+            "POST /api/queues/{queue}/steps",
+            |errors: ReceiptErrors, handler, body| errors.explain(own_steps(handler, body)),
+        )
         .summary(
             "list_running_job_steps",
             "List the steps of the job that has a receipt",
         )
         .errors(&[409])
-        .for_publish("POST /api/queues/{queue}/children", |handler, body| {
-            with_queue_errors(own_children(handler, body))
-        })
+        .for_publish(
+            "POST /api/queues/{queue}/children",
+            |errors: ReceiptErrors, handler, body| errors.explain(own_children(handler, body)),
+        )
         .summary(
             "list_running_job_children",
             "List the children of the job that has a receipt",

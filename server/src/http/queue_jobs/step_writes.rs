@@ -24,11 +24,7 @@ use super::{
 use crate::{
     batch_message::BatchMessage,
     connections::Connection,
-    http::{
-        body::JsonBody,
-        groups::{GroupPath, with_queue_errors},
-        trace_context::TraceContext,
-    },
+    http::{body::JsonBody, groups::GroupPath, receipt_errors::ReceiptErrors, trace_context::TraceContext},
     messages::CHANGE_TIMEOUT,
     openapi::{Describe, Operation, Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
@@ -36,19 +32,19 @@ use crate::{
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Queues)
-        .for_publish("POST /api/queues/{queue}/step", |handler, body| with_queue_errors(step(handler, body)))
+        .for_publish("POST /api/queues/{queue}/step", |errors: ReceiptErrors, handler, body| errors.explain(step(handler, body)))
         .summary("store_job_step", "Store the value of a step")
         .details("The value, the jobs and the messages are one commit. If the job has this step already, nothing is stored.")
         .errors(&[409, 504, 507])
-        .for_publish("POST /api/queues/{queue}/wait", |handler, body| with_queue_errors(wait(handler, body)))
+        .for_publish("POST /api/queues/{queue}/wait", |errors: ReceiptErrors, handler, body| errors.explain(wait(handler, body)))
         .summary("wait_for_job_signal", "Take a signal, or put the job to sleep")
         .details("The request does not wait. A job that sleeps is delivered again when it has its signal or its timeout is over.")
         .errors(&[409, 504])
-        .for_publish("POST /api/queues/{queue}/join", |handler, body| with_queue_errors(join(handler, body)))
+        .for_publish("POST /api/queues/{queue}/join", |errors: ReceiptErrors, handler, body| errors.explain(join(handler, body)))
         .summary("join_job_children", "Add children, and sleep until they have ended")
         .details("Each run must list the same children in the same order, until one gets past the join. Otherwise the job is dead.")
         .errors(&[409, 504, 507])
-        .for_publish("POST /api/queues/{queue}/progress", |handler, body| with_queue_errors(progress(handler, body)))
+        .for_publish("POST /api/queues/{queue}/progress", |errors: ReceiptErrors, handler, body| errors.explain(progress(handler, body)))
         .summary("report_job_progress", "Report how far a job has come")
         .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/step", step)
