@@ -241,7 +241,7 @@ fn waiting_headline(queue_name: &str, job: &JobRecord, queue: Option<&Queue>) ->
     let key = key.map(|key| markup!("See {}.", anchor(&pages::search(key), "the jobs with this key")));
     let dead = job.parked_by.as_ref().map(|id| {
         markup!(
-            "The dead job {} has the same key.",
+            "It waits behind the dead job {}.",
             anchor(&pages::job(queue_name, id, None), id)
         )
     });

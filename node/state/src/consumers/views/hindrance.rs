@@ -37,6 +37,8 @@ impl Consumer {
             || own_key.is_some_and(|key| self.backlog.is_locked(key)),
             |job| job.place == PendingPlace::Queued,
         );
+        // A missing worker blocks a job only once the job is due.
+        let is_due = job.next_attempt_ms <= Some(now_ms.cast_signed());
         let causes = [
             (settings.paused, "cannot start, because its queue is paused"),
             (
@@ -48,21 +50,18 @@ impl Consumer {
                 "cannot start, because its queue is deferred",
             ),
             (
-                self.worker_count(now_ms) == 0,
+                is_due && self.worker_count(now_ms) == 0,
                 "cannot start, because its queue has no worker",
             ),
             (
-                self.has_steps(offset) && self.lacks_worker_for_steps(now_ms),
+                is_due && self.has_steps(offset) && self.lacks_worker_for_steps(now_ms),
                 "cannot start, because no worker of its queue knows steps",
             ),
             (
                 self.backlog.is_lane_paused(lane_of(own_key, settings.lanes)),
                 "cannot start, because its lane is paused",
             ),
-            (
-                job.next_attempt_ms > Some(now_ms.cast_signed()),
-                "waits for its next attempt",
-            ),
+            (!is_due, "waits for its next attempt"),
             (
                 waits_for_key,
                 "waits for the earlier jobs of its key, because its queue has the order key",

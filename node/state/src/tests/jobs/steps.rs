@@ -306,6 +306,27 @@ fn a_job_with_steps_goes_only_to_a_worker_that_knows_them() {
 }
 
 #[test]
+fn a_missing_worker_blocks_a_job_only_once_it_is_due() {
+    let mut case = QueueFixture::new();
+    case.send(job("a"));
+    case.pull_and_answer(Verdict::Nack {
+        delay_ms: Some(3_600_000),
+        error: None,
+    });
+    let mut reason_after = |ms| {
+        case.wait(ms);
+        let mut record = case.view("a").unwrap().details;
+        case.state.add_blocking_reason("q", &mut record, case.clock_ms);
+        record.held_up.unwrap()
+    };
+    assert_eq!(reason_after(1_800_000), "the job waits for its next attempt");
+    assert_eq!(
+        reason_after(1_800_000),
+        "the job cannot start, because its queue has no worker"
+    );
+}
+
+#[test]
 fn a_parent_wakes_at_the_last_end_of_any_kind_and_its_join_is_then_final() {
     let (mut case, receipt) = QueueFixture::with_parent();
     case.send(work_record(
