@@ -224,24 +224,23 @@ mod tests {
     }
 
     #[test]
-    fn the_help_of_a_queue_keeps_settings_other_ways_and_the_connection_apart() {
-        for words in [
-            &["wiber", "work", "--help"][..],
-            &["wiber", "queues", "set", "--help"],
+    fn the_help_lists_options_under_their_headings() {
+        for (command, option, heading) in [
+            ("work", "--max-run ", "Options:"),
+            ("work", "--from-start ", "Options for consumer groups:"),
+            ("work", "--keep-done ", "Settings:"),
+            ("work", "--paused ", "Other ways:"),
+            ("queues set", "--rate ", "Settings:"),
+            ("queues set", "--addr ", "Options for the connection:"),
+            ("queues lane", "--paused ", "Settings:"),
         ] {
-            let help = Args::try_parse_from(words).unwrap_err().to_string();
-            for (option, heading) in [
-                ("--rate ", "Settings:"),
-                ("--keep-done ", "Settings:"),
-                ("--paused ", "Other ways:"),
-                ("--addr ", "Options for the connection:"),
-            ] {
-                let section = help.split("\n\n").find(|section| section.starts_with(heading));
-                assert!(
-                    section.is_some_and(|text| text.contains(option)),
-                    "{option}: {help}"
-                );
-            }
+            let line = format!("wiber {command} --help");
+            let help = Args::try_parse_from(line.split(' ')).unwrap_err().to_string();
+            let section = help.split("\n\n").find(|section| section.starts_with(heading));
+            assert!(
+                section.is_some_and(|text| text.contains(option)),
+                "{option}: {help}"
+            );
         }
     }
 

@@ -55,17 +55,22 @@ pub(crate) struct RestoreOptions {
     #[arg(long, value_name = "N")]
     before_entry: Option<u64>,
     /// Bring only this topic or queue back, into the running cluster; may be repeated
-    #[arg(long = "topic", visible_alias = "queue", value_name = "NAME", value_parser = topic::topic_name, conflicts_with = "id")]
+    #[arg(long = "topic", visible_alias = "queue", value_name = "NAME", value_parser = topic::topic_name, conflicts_with = "id", help_heading = "For single topics")]
     topics: Vec<String>,
     /// The name that the topic gets; one for each --topic [default: its old name]
-    #[arg(long = "as", value_name = "NAME", value_parser = topic::topic_name, requires = "topics")]
+    #[arg(long = "as", value_name = "NAME", value_parser = topic::topic_name, requires = "topics", help_heading = "For single topics")]
     names: Vec<String>,
     /// Folder that contains the nodes' data folders [default: ./.data, or /var/lib/wiber with /etc/wiber/cluster.yaml]
-    #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER")]
+    #[arg(
+        long,
+        env = "NODE_DATA_ROOT",
+        value_name = "FOLDER",
+        help_heading = "For a new cluster"
+    )]
     data_root: Option<PathBuf>,
     /// The node that gets the data; the others copy it [default: the first node that has a folder in the data root, or else the
     /// first one]
-    #[arg(long)]
+    #[arg(long, help_heading = "For a new cluster")]
     id: Option<String>,
     /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted. With --topic,
     /// delete the topic that has the name now, with its dead letters

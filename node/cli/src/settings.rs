@@ -32,7 +32,10 @@ impl<const TABLE: usize> Args for NamedSettings<TABLE> {
         command.args(Self::FIELDS.iter().map(|field| {
             // Queues and groups have the actions `pause` and `resume`. A lane has only this option.
             if TABLE == 0 && field.name == "paused" {
-                let help = format!("{}. The usual way is the action `pause`", field.help);
+                let help = format!(
+                    "{}. The usual way is `wiber queues pause` or `wiber groups pause`",
+                    field.help
+                );
                 option(field).help(help).help_heading("Other ways")
             } else {
                 option(field).help_heading(SETTINGS_HEADING)

@@ -307,18 +307,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_for_groups_have_their_own_heading() {
-        let help = WorkOptions::augment_args(clap::Command::new("work"))
-            .render_help()
-            .to_string();
-        let (_, of_groups) = help.split_once("Options for consumer groups:").unwrap();
-        assert!(
-            of_groups.contains("--from-start") && !of_groups.contains("--max-run"),
-            "{help}"
-        );
-    }
-
-    #[test]
     fn only_the_last_line_of_stderr_defers() {
         let time = Duration::from_secs(90);
         assert_eq!(parse_defer_request("429\ndefer 90"), JobError::defer(time));

@@ -35,23 +35,23 @@ impl ShowOptions {
         if self.values {
             job.steps = self.steps_with_values(client, job.serial).await?;
         }
+        if job.state == JobStatus::Waiting {
+            // Why a job does not start is reported only by a separate request, `outline`. The cluster rejects that
+            // request if the user is allowed to see only their own jobs.
+            match client
+                .job(&self.queue.name, &self.id)
+                .with_serial(job.serial)
+                .outline()
+                .await
+            {
+                Ok(Some(outline)) => (job.held_up, job.parked_by) = (outline.held_up, outline.parked_by),
+                Ok(None) | Err(WorkError::Rejected(_)) => {}
+                Err(error) => warn(&format!("it is not known why the job waits: {error}")),
+            }
+        }
         if is_json {
             print_json(&job)
         } else {
-            if job.state == JobStatus::Waiting {
-                // Why a job does not start is reported only by a separate request, `outline`. The cluster rejects that
-                // request if the user is allowed to see only their own jobs.
-                match client
-                    .job(&self.queue.name, &self.id)
-                    .with_serial(job.serial)
-                    .outline()
-                    .await
-                {
-                    Ok(Some(outline)) => (job.held_up, job.parked_by) = (outline.held_up, outline.parked_by),
-                    Ok(None) | Err(WorkError::Rejected(_)) => {}
-                    Err(error) => warn(&format!("it is not known why the job waits: {error}")),
-                }
-            }
             print(&describe_job(&job)).map(drop)
         }
     }

@@ -467,6 +467,7 @@ fn a_job_behind_a_parked_key_names_the_dead_job() {
     assert_eq!(parked_by("ada-2").as_deref(), Some("ada-1"));
     assert_eq!(parked_by("bob-2").as_deref(), Some("bob-1"));
     assert_eq!(parked_by("bob-1"), None);
+    assert_eq!(json_output(&cluster, "jobs show q bob-2")["parked_by"], "bob-1");
     cluster.ok("jobs cancel q ada-1");
     assert_eq!(parked_by("ada-2"), None);
 }
