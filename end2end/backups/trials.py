@@ -26,8 +26,8 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
     follow(cluster, PLACE, "--keep", f"{KEEP_S}s")
     time.sleep(KEEP_S)
     for turn in range(int(restores)):
-        # Every second restore picks a time just inside the retention period. The backup files for that time are about
-        # to expire, but must not be deleted until the restore has read them.
+        # Every other restore picks a time whose backup files are about to expire. They must not be deleted until the
+        # restore has read them.
         at = time.time() - (KEEP_S - 5 if turn % 2 else random.uniform(10, KEEP_S - 5))
         journal, _ = restored(lab, PLACE, "--at", datetime.fromtimestamp(at, UTC).isoformat())
         least = sum(confirmed < at - CLOCK_S for _, confirmed in writer.times)

@@ -58,7 +58,7 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     start(2, "--rebuild")
     assert conversations(1, 0) == before
 
-    # Two nodes share a volume. The loop's second pass also restores the backup to the separate volume of n0.
+    # Two nodes share a volume, and n0 has its own. The first pass restores only the shared volume, the second both.
     wipe(0, 1, 2)
     volumes[1] = volumes[2]
     for restored in volumes[1:2], volumes[:2]:

@@ -104,8 +104,8 @@ pub(crate) async fn serve(
     tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
 }
 
-/// Serves the routes in `documents` on another port, with the same rights check as the admin port. Monitoring tools
-/// address these routes by service names, so the `Host` check also accepts names that only a private network can have.
+/// Serves the routes in `documents` on a separate port, with the same rights check as the admin port. Also accepts
+/// private-network names in the `Host` header, because monitoring tools connect by service name.
 pub(crate) async fn serve_monitoring_routes(
     listener: Listener,
     gate: Arc<Gate>,

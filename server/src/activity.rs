@@ -8,8 +8,8 @@ use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
 
 /// An operation's current duration is the median of this many per-second means, so one outlier does not change it.
 const CURRENT_SECONDS: usize = 3;
-/// When an operation's current duration is computed, per-second averages are ignored if they are more than this many
-/// seconds older than the newest operation.
+/// An operation's current duration ignores per-second means that are more than this many seconds older than the newest
+/// one.
 const CURRENT_SPAN_S: i64 = 5;
 /// There is no current duration if the newest operation is older than this.
 const CURRENT_MAX_AGE_S: i64 = 30;
@@ -117,7 +117,8 @@ impl History {
 }
 
 impl Node {
-    /// Returns `(current duration of the operation, number of per-second means used)`. `of` selects the operation.
+    /// Returns how long an operation currently takes, as the median of its recent per-second means. Also returns how
+    /// many means were used. `of` selects the operation.
     fn current_us(&self, of: fn(&Activity) -> DurationSum, now_s: i64) -> Option<(u32, usize)> {
         self.previous?;
         let seconds = self.seconds.iter().rev();

@@ -175,8 +175,8 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
             let has_others = count(&most) < all;
-            // Leave the most common error out of a headline about a poison job, if there are several kinds of error.
-            // That headline names a single job, whose error could be of another kind.
+            // A headline about a poison job names that one job. If there are several kinds of error, do not show the
+            // most common one, because that job's error could be different.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             let others = if errors.kinds.iter().any(|of| of.text == DEFERRED_CAUSE) {

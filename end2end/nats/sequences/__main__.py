@@ -69,7 +69,7 @@ async def run_one(options: argparse.Namespace, ports: Ports) -> bool:
 
 async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
     """Prints the differences by kind. Returns whether the servers agree."""
-    # Play the scenes one at a time. They list all streams, so they would see the streams of a parallel script.
+    # Play the fixed scripts one at a time. They list all streams, so they would see each other's streams.
     scenes = await play_all([] if options.themes else fixed(), ports, jobs=1)
     seeds = await play_all(generated(options.seeds, options.themes), ports, options.jobs)
     calls = sum(result.calls for result in scenes + seeds)
@@ -80,8 +80,8 @@ async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
         seeds = await play_all([result.script for result in seeds if result.differences], ports, options.jobs, 3)
         differing = [result for result in scenes + seeds if result.differences]
         differing.sort(key=lambda result: result.calls)
-        # Stop as soon as one script still differs when it is replayed alone. Replaying hundreds of further scripts one
-        # by one would take hours.
+        # Replay the differing scripts alone, but only until one still differs. Replaying hundreds one by one would take
+        # hours.
         while differing and not await lasts(differing[0].script, ports):
             del differing[0]
         if cleared := [script.title for script in suspects if all(script is not left.script for left in differing)]:

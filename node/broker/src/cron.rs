@@ -165,8 +165,8 @@ impl Cron {
         }
     }
 
-    /// Corrects a run that was planned with other time zone rules than this node has. Returns the run time that is
-    /// nearest to the planned time, `second`. Only times after `past` count.
+    /// Returns the run time nearest to `second`, among those after `past`. This corrects a run that was planned on a
+    /// node with different time zone rules.
     pub(crate) fn nearest_run(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(MAX_ZONE_SHIFT_SECONDS));

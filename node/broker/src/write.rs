@@ -54,8 +54,8 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// messages costs more.
 pub fn apply_weight(record: &Record) -> usize {
     let extras = record.extras();
-    // Sum the lengths of the subjects that `apply` must match against the stored keys. There are up to two:
-    // `expect_subject` if it has a wildcard, and the message's own subject if it replaces earlier messages (a rollup).
+    // Sum the lengths of the subjects that `apply` must match against the stored keys. `expect_subject` counts if it
+    // has a wildcard. The message's own subject counts if the message replaces earlier ones (a rollup).
     let matched_bytes = extras.stream_message.as_ref().map_or(0, |message| {
         let expected = message
             .expect_subject
@@ -170,8 +170,8 @@ struct PendingBatch {
     bytes: usize,
     /// The sum of the records' [`apply_weight`]s.
     weight: usize,
-    /// The records that were removed from the batch because they need a newer log format. Each item is `(position,
-    /// outcome)`. The position is the number of records before it that stayed in the batch.
+    /// `(position, outcome)` for each record that was removed from the batch because it needs a newer log format. The
+    /// position counts only the earlier records that stayed in the batch.
     refused: Vec<(usize, PublishOutcome)>,
 }
 
@@ -208,8 +208,8 @@ impl PendingBatch {
             .any(|(_, submission)| submission.is_followed)
     }
 
-    /// Returns how many batches this one counts as towards `all`, the limit of batches in flight. A large batch counts
-    /// as several, so that heartbeats do not queue behind too much data.
+    /// Returns this batch's share of `all`, the limit of batches in flight. A large batch counts as several, so that
+    /// heartbeats do not queue behind too much data.
     fn slots(&self, all: usize) -> u32 {
         let slots = (self.bytes / (2 * BATCH_BYTES) * 2).clamp(1, all);
         u32::try_from(slots).unwrap_or(1)

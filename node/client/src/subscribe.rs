@@ -120,9 +120,11 @@ impl Subscribe {
         self
     }
 
-    /// Makes a pattern subscription also report unread records that were removed by a purge, a topic deletion or a
-    /// topic's own limits. The report is a [`SubscriptionEvent::Skipped`] with the same Lamport time in `from` and
-    /// `to`. Some records after that time can be missing, and the rest are still delivered.
+    /// Makes a pattern subscription also report when a purge, a topic deletion or a topic's own limits have removed
+    /// unread records.
+    ///
+    /// The report is a [`SubscriptionEvent::Skipped`] whose `from` and `to` are the same Lamport time. It means that
+    /// some records after that time can be missing. The rest are still delivered.
     ///
     /// Nodes before 0.4.0 do not send this report. A subscription to a single topic always reports its losses.
     #[must_use]

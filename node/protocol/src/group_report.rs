@@ -37,8 +37,8 @@ pub struct TopicGroups {
     pub delayed: u64,
     /// If the topic is a NATS stream, the subjects that it stores.
     pub nats_subjects: Option<Vec<String>>,
-    /// The publish times of selected records: those at round distances from the newest record, and each group's oldest
-    /// unfinished record.
+    /// The publish times of a few records: the 1st, 10th, 100th, … from the topic's end, the topic's first record, and
+    /// each group's oldest unfinished record.
     pub times: Vec<RecordTime>,
     /// The number of groups, including those that are left out.
     pub group_count: u64,

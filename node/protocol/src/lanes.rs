@@ -92,7 +92,7 @@ pub struct LaneList {
     pub lane_count: u64,
     /// If more lanes follow, the value of `after` for the next request.
     pub next_after: Option<String>,
-    /// On the first page, up to 256 of the newest attempts that the node has seen, oldest first.
+    /// The newest attempts that the node has seen: at most 256, oldest first. Only the first page has them.
     #[serde(default)]
     pub runs: Vec<LaneRun>,
 }

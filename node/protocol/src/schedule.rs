@@ -245,8 +245,8 @@ impl Schedule {
         self.headers.clone().into_iter().collect()
     }
 
-    /// Returns the headers for a run that is a job. These are the schedule's headers, plus a default
-    /// `HEADER_RESULT_TTL` if they lack it, so that the job's result is kept.
+    /// Returns the headers for a job that this schedule adds: the schedule's own, plus a default `HEADER_RESULT_TTL` if
+    /// it is missing, so that the job's result is kept.
     pub fn job_headers(&self) -> Vec<(String, String)> {
         let mut headers = self.header_list();
         if !self.headers.contains_key(HEADER_RESULT_TTL) {
@@ -291,12 +291,12 @@ pub enum ScheduleAction {
     Set {
         schedule: Arc<Schedule>,
         plan: Plan,
-        /// The schedule's current topic, if the schedule exists. It can differ from the record's topic. The user has
-        /// the rights for both topics.
+        /// The schedule's topic before this change, if the schedule exists. It can differ from the record's topic. The
+        /// user has the rights for both.
         old_topic: Option<String>,
     },
     Delete,
-    /// The record is the message of the due run. The record is refused if the schedule's revision is no longer
+    /// Publishes this record as the message of the run that is due. Refused if the schedule has changed since
     /// `revision`.
     Run {
         revision: u64,

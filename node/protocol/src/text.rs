@@ -29,8 +29,8 @@ pub fn without_logins(message: &str) -> String {
         };
         let quotes = before.len() - before.trim_start_matches(['`', '\'', '"']).len();
         let (start, login) = before.split_at(before.find("://").map_or(quotes, |at| at + 3));
-        // Hide the text before `@` only if it is a login. It is one if it has a `:` before any slash. In a URL, text
-        // without a slash is a login even without a `:`, because it can be a token.
+        // Hide the text before `@` only if it is a login: it has a `:` before any slash. In a URL, any text without a
+        // slash counts too, because it can be a token.
         match login.split_once('/') {
             None if start.ends_with("://") => {}
             found if found.map_or(login, |(first, _)| first).contains(':') => {}
@@ -56,8 +56,8 @@ pub struct Decoder {
 impl Decoder {
     /// Chooses the encoding by the first bytes of a text. The caller must also pass these bytes to [`Self::decode`].
     pub fn detect(start: &[u8]) -> Self {
-        // Recognises UTF-16 without a byte order mark by its zero bytes. At least two 16-bit units must consist of one
-        // zero byte and one other byte. Also, either all units have that form, or one of them is a newline.
+        // Recognises UTF-16 without a byte order mark by its Latin-1 characters, whose high byte is zero. There must be
+        // at least two. If the text has other characters too, it must also contain a newline.
         let is_utf16 = |high: usize| {
             let (units, _) = start.as_chunks::<2>();
             let mut narrow = units.iter().filter(|unit| unit[high] == 0 && unit[1 - high] != 0);
@@ -94,9 +94,9 @@ impl Decoder {
         if guess.unit_bytes == 1 || !may_be_items {
             return false;
         }
-        // The input is either UTF-16 or a list of NUL-separated items. Choose UTF-16 only if at least three quarters of
-        // the code units have a zero high byte, and one of those is white space. Read as a list, such input would be
-        // mostly single characters, some of them blank, which is implausible.
+        // Decide between UTF-16 and a list of NUL-separated items. It is UTF-16 if at least three quarters of the code
+        // units have a zero high byte, and one of them is white space. As a list, that would be implausible: mostly
+        // single characters, some of them blank.
         let (high, (units, _)) = (usize::from(!guess.is_big_endian), start.as_chunks::<2>());
         let mut narrow = units.iter().filter(|unit| unit[high] == 0);
         narrow.clone().count() * 4 < units.len() * 3

@@ -89,8 +89,8 @@ function tasksOf<Job>(library: Library<Job>): Record<string, () => Promise<numbe
     },
 
     /**
-     * Awaits all jobs, then runs them one at a time. Returns the median delay between a handler's return and the
-     * arrival of its result.
+     * Starts waiting for every job's result, then runs the jobs one at a time. Returns the median delay between a
+     * handler's return and the arrival of its result.
      */
     async late() {
       const [resultOf, jobs] = [await library.listen(), await addAll()];
@@ -101,7 +101,7 @@ function tasksOf<Job>(library: Library<Job>): Record<string, () => Promise<numbe
       return times.sort((a, b) => a - b)[times.length >> 1] ?? Number.NaN;
     },
 
-    /** All jobs are awaited before the worker starts. Returns the time from the first wait to the last result. */
+    /** Starts waiting for every job's result, and then starts the worker. Returns the time until the last result. */
     async waits() {
       const [resultOf, jobs, began] = [await library.listen(), await addAll(), performance.now()];
       const [waits, stop] = [jobs.map(resultOf), library.work(() => "done", CONCURRENCY)];

@@ -16,8 +16,8 @@ pub(super) fn proportional_bytes(bytes: u64, part: u64, whole: u64) -> u64 {
 /// The place in the log where some live records are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogLocation {
-    /// The index of the log entry that first contained the records (their *address*). They are still in that entry,
-    /// unless log cleaning has copied them to a newer one (a chunk).
+    /// The index of the log entry that first contained the records. Log cleaning may since have copied them to a newer
+    /// entry.
     Origin(u64),
     /// The records are in the index segment that begins at this log index.
     Segment(u64),

@@ -71,8 +71,8 @@ pub struct Recovered {
     pub last: Option<(u64, u64)>,
     /// The size of the incomplete write that was removed from the end of the log, in bytes.
     pub cut_bytes: u64,
-    /// The entries that recovery removed from the log's end, now or when the log was opened earlier. Every opening
-    /// reports them again until [`crate::Log::settle_lost_tail`] is called.
+    /// The entries that recovery removed from the log's end. They are reported each time the log is opened, until
+    /// [`crate::Log::settle_lost_tail`] is called.
     pub lost: Option<LostTail>,
 }
 

@@ -17,7 +17,7 @@ pub struct JobSearch {
     pub next: Option<String>,
     /// The number of jobs that the search has looked at.
     pub looked: u64,
-    /// The number of stored jobs in the queues that the search has reached so far.
+    /// The total number of jobs in those queues that the search has reached so far.
     pub stored: u64,
     /// The search has looked at all jobs since this time, in milliseconds since the Unix epoch. `null` if that is not known yet.
     pub back_to_ms: Option<i64>,

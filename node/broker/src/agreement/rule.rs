@@ -149,8 +149,7 @@ mod tests {
         Says(file(value))
     }
 
-    /// Decides the settings as the first voter would, if the retention age and the topic limit were both 30 before.
-    /// Returns the new `(retention age, topic limit)`.
+    /// Returns the `(retention age, topic limit)` that the first voter decides on. The previous value of both is 30.
     fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
         let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),

@@ -37,8 +37,8 @@ impl Broker {
     /// Runs the node until `stop` is cancelled. Returns an error if the node can no longer guarantee durability or
     /// correct Lamport times.
     ///
-    /// This function cancels `ended` just before it stops the Raft engine. The caller must keep serving the node's
-    /// ports until then or, if the engine never started, until this function returns.
+    /// The caller must keep serving the node's ports until this function cancels `ended` or returns. It cancels `ended`
+    /// just before it stops the Raft engine.
     ///
     /// The future is boxed to save compile time. With an `async fn`, the simulator's crate would compile this function
     /// and everything it calls a second time.

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 #[derive(Default)]
 pub(crate) struct DeliveryForecast {
     pub plan: DeliveryPlan,
-    /// The time that the plan was made for, by the clock that the log replicates.
+    /// The time for which the plan was computed, on the replicated clock.
     pub now_ms: u64,
     /// How long until a job may become deliverable without a new log entry, for example because its backoff ends.
     pub due_in: Option<Duration>,

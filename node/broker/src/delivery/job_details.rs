@@ -215,8 +215,8 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns whether a header is listed as one of the producer's own headers. False for headers that the job's details
-/// show as separate fields, and for a result TTL that has the default value.
+/// Returns whether to list a header among the job's custom headers. Hides the headers that are already shown as
+/// separate fields. Also hides the result TTL if it is the default.
 fn is_producer_header((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
@@ -259,9 +259,8 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // Infer the failure reason if it is missing. It normally comes from the dead letter, which was not read
-            // because the job's full error has a record of its own. That record exists only if a worker answered, so
-            // the reason is `nack` or `reject`.
+            // If the reason is missing, infer it rather than read the dead letter. An error record exists, so a worker
+            // has answered, and the reason must be `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {
@@ -278,8 +277,7 @@ impl LoadedJob {
         match (&self.result, self.view.result) {
             _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
-            // A job without an end time has no stored details. Only its group's state knows it, and that state does not
-            // track results. So report that the result was not recorded.
+            // Without an end time, the job has no stored details, so its result is unknown. Report it as not recorded.
             (None, StoredResult::None) if self.view.details.ended_ms.is_none() => {
                 Some(RESULT_UNRECORDED_TEXT)
             }

@@ -32,8 +32,8 @@ pub(super) enum Trigger {
     /// The problem is reported while the condition is true. It is dated from the first sample in which the condition
     /// was true.
     While(Condition<Comparison>),
-    /// The problem is reported for the given period after the condition was last true. It is dated from the last sample
-    /// in which the condition was true.
+    /// The problem is reported until the condition has been false for the given period. Its date is that of the last
+    /// sample in which the condition was true.
     After(Duration, Condition<Comparison>),
 }
 

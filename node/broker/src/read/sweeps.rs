@@ -29,11 +29,10 @@ impl Replica {
         }
     }
 
-    /// Waits for a large deletion (a sweep) to end, if `outcome` is [`PublishOutcome::Sweeping`]. Then returns
-    /// [`PublishOutcome::TopicChanged`]. Other outcomes are returned unchanged.
+    /// If `outcome` is [`PublishOutcome::Sweeping`] (a large deletion is under way), waits for the deletion to end and
+    /// returns [`PublishOutcome::TopicChanged`]. Other outcomes are returned unchanged.
     ///
-    /// If the deletion makes no progress, stops waiting and returns `Sweeping`. The deletion itself resumes once the
-    /// cluster can commit again.
+    /// If the deletion stalls, returns `Sweeping`. The deletion still resumes once the cluster can commit again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;

@@ -109,9 +109,8 @@ pub(crate) async fn stream_backup(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Choose the backup's last index only after reading the snapshot. A snapshot needs the log entries into which log
-    // cleaning has copied the older records. In the other order, a newer snapshot could be written in between, and the
-    // backup could end before the entries that it needs.
+    // Read the snapshot first, and only then choose the backup's last index. A snapshot depends on the entries into
+    // which log cleaning has copied old records, so the backup must not end before them.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,

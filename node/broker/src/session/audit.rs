@@ -87,9 +87,8 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // The local state can still show a topic that this session has just deleted. To rule that out, first check that
-        // the session has no unanswered changes. Then wait until this node has applied the session's changes, and check
-        // again that the topic exists.
+        // This session may have just deleted the topic, without this node knowing yet. So trust `exists` only if all of
+        // the session's changes are answered, and this node has applied them.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()

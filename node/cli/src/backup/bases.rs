@@ -29,8 +29,8 @@ const PART_BYTES: usize = 16 << 20;
 /// The pause between failed attempts to take a base (a full backup) doubles up to this limit. The pause matters because
 /// each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// A shorter limit than `LONGEST_PAUSE`, for when a full backup is urgent: new log entries cannot be restored until one
-/// exists.
+/// Replaces `LONGEST_PAUSE` while a full backup is urgently needed, because new log entries cannot be restored without
+/// one.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
 /// How long a new full backup waits for the backed-up log to reach the full backup's last entry.
 const PIECES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,8 +39,8 @@ const MAX_REQUEST_ATTEMPTS: u32 = 8;
 impl Follower<'_> {
     /// Takes full backups and deletes old files, for as long as this process is the store's writer.
     ///
-    /// A `PermanentError` ends the backup only while it is starting up (`has_begun` is false). Later, it is retried
-    /// like any other error.
+    /// During startup (`has_begun` is false), a `PermanentError` ends the backup. After that, every error leads to a
+    /// retry.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
         let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
         loop {
@@ -150,8 +150,8 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Registers a new base. If the backup has no position in the log yet, sets the position to this base, so that the
-    /// following entries are fetched next. Returns whether the backed-up log has a gap before this base.
+    /// Registers a new full backup, `base`. If log entries are not being backed up yet, they will be from this point
+    /// on. Returns whether the backed-up log has a gap before `base`.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
         ensure!(is_own, Changed::Cluster);
@@ -168,11 +168,10 @@ impl Follower<'_> {
         Ok(progress.restorable_position().is_none() || progress.mending.is_some())
     }
 
-    /// Waits until the backed-up log reaches the last entry of the new base (a full copy of the data). Returns false on
-    /// a timeout.
+    /// Waits until the backed-up log reaches the last entry of the new full backup. Returns false on a timeout.
     ///
-    /// After a crash, the backup resumes with the entries after the base. Without this wait, the entries just before
-    /// the base could stay missing, and nobody could restore to a point among them.
+    /// This prevents a gap in the log. After a crash, the backup resumes after the newest full backup, so it would
+    /// never fetch earlier entries that are still missing.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
         while !has_reached() && began.elapsed() < PIECES_TIMEOUT && self.pause(PAUSE / 5) {}

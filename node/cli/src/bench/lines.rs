@@ -11,8 +11,8 @@ pub const NATS_INBOX: &str = "answers";
 /// Generates `PUB` lines that all have the same length.
 pub(super) struct Lines {
     line: Vec<u8>,
-    /// The byte positions in `line` where the sequence number is written. There are up to two: one in the message's id,
-    /// unless the nodes generate the ids, and one in its text, if that has at least [`SEQUENCE_DIGITS`] bytes.
+    /// Where in `line` to write the sequence number, as byte positions. One is in the message's id, unless the nodes
+    /// generate the ids. One is in the text, if the text has at least [`SEQUENCE_DIGITS`] bytes.
     numbers: Vec<usize>,
 }
 

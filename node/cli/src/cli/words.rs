@@ -50,9 +50,8 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
             Kind::Text => texts.push(word),
             Kind::Unknown => return Err(format!("unexpected argument '{shown}' found ({hint})")),
             Kind::Help => {
-                // Remember a help flag that the user could have meant as message text. That is `-h` anywhere, or
-                // `--help` before further words. A final `--help` always asks for help, because people append it to a
-                // complete command.
+                // Remember a help flag that could be meant as message text: any `-h`, or a `--help` that is not the
+                // last word. A final `--help` always asks for help.
                 help = help.or((shown == "-h" || words.peek().is_some()).then_some(shown));
                 options.push(word);
             }

@@ -68,22 +68,22 @@ pub(super) struct AddOptions {
     /// The job is dead after this many attempts [default: the queue's setting]
     #[arg(long, value_name = "N")]
     max_deliveries: Option<u64>,
-    /// A name that belongs to one job at a time, until that job has ended
+    /// A unique name: no other job can have it until this job has ended
     #[arg(long, value_name = "NAME")]
     unique: Option<String>,
     /// What happens to another job with this unique name [default: keep]
     #[arg(long, value_name = "ACTION", value_parser = ["keep", "replace"], requires = "unique")]
     on_duplicate: Option<String>,
-    /// With `replace`, the job is due at most this long after the first job of its series was added
+    /// With `replace`: however often the job is replaced, it is due at most this long after it was first added
     #[arg(long, value_name = "TIME", value_parser = span_or_zero, requires = "on_duplicate")]
     max_delay: Option<u64>,
-    /// Keep the job's result for this time. With 0, the job asks for none [default: 1h]
+    /// How long to keep the job's result. With 0, no result is kept [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = span_or_zero)]
     keep_result: Option<u64>,
     /// Wait for the jobs, and print their results instead of their ids
     #[arg(long)]
     wait: bool,
-    /// Give up storing a job after this time, and likewise the wait [default: 10s, and never]
+    /// The time limit for storing a job, and also for --wait [default: 10s to store, no limit to wait]
     #[arg(long, value_name = "TIME", value_parser = timeout)]
     timeout: Option<Duration>,
 }

@@ -18,8 +18,8 @@ pub(super) struct PlainText {
     /// The first bytes, until they are enough to choose the decoder.
     start: Vec<u8>,
     decoder: Option<Decoder>,
-    /// Whether a lone CR ends a line, as in Excel's "CSV (Macintosh)". Decided at the first piece of input that
-    /// contains a line end: true if that piece has no LF.
+    /// Whether a lone CR ends a line, as in Excel's "CSV (Macintosh)". True if the first chunk of input with a line end
+    /// has no LF. `None` until that chunk arrives.
     cr_ends_lines: Option<bool>,
     is_after_cr: bool,
     /// Whether an LF has appeared in input whose lines end with CR.

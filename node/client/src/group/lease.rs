@@ -24,9 +24,8 @@ const FAILOVER_EXTENSION_INTERVAL: Duration = Duration::from_millis(500);
 /// reply to an extension, so this pause determines how soon the worker notices it.
 const CANCELLATION_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// If a delivery is older than this, the worker checks with the cluster that it still owns the job before starting it.
-/// The value is below 2 s, because a node waits at least 2 s before it takes back a job that has not reached its
-/// worker.
+/// Before it starts a job that was delivered longer ago than this, the worker checks that it still owns the job. This
+/// must be below 2 s, the earliest that a node takes back a job that has not reached its worker.
 const MAX_UNCHECKED_AGE: Duration = Duration::from_millis(1_500);
 
 /// The terms of a record's newest delivery: `(receipt, acknowledgement timeout, longest pause between extensions)`.
@@ -100,9 +99,10 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Checks that this member still owns the record. Call it just before the work begins. `age` is the longest time
-    /// that might have passed since the delivery. If that is long enough for the group to have redelivered the record
-    /// to another member, this method asks the cluster. During an outage, it waits until the cluster answers.
+    /// Checks that this member still owns the record. Call it just before the work begins.
+    ///
+    /// `age` is an upper bound for the time since the delivery. The cluster is asked only if the record could have gone
+    /// to another member in that time. During an outage, this waits until the cluster answers.
     ///
     /// After an error, such as [`WorkError::ReceiptExpired`] or [`WorkError::Cancelled`], do not begin the work.
     pub async fn confirm(&self, mut age: Duration) -> Result<(), WorkError> {
@@ -110,9 +110,8 @@ impl Lease {
         while age > patience {
             let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
-                // The process may have been frozen before it read this answer, so the answer can be stale too. Check
-                // its age in the same way. Double the accepted age each time, or the work would never start on a
-                // cluster that always answers slowly.
+                // This answer can be stale too, if the process was frozen before reading it, so the loop checks its age
+                // again. Double the accepted age each time, or the work would never start on a slow cluster.
                 Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),
                 Err(_) if receipt != self.receipt() => {}
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {

@@ -6,7 +6,7 @@ use std::time::{self, Duration, SystemTime};
 use tokio::time::{Instant, sleep_until};
 
 const TICK: Duration = Duration::from_millis(500);
-/// If a job is read within this time after a pause, assume that it sat in the socket for the whole pause.
+/// A job that is read this soon after a pause of the process is assumed to have sat in the socket for the whole pause.
 const CATCH_UP_WINDOW: Duration = Duration::from_millis(1_500);
 
 /// A point in time whose age includes the time that the machine was suspended. Only the wall clock advances during a
@@ -65,7 +65,7 @@ impl PauseMeter {
         sleep_until(self.last_beat.of_runtime + TICK).await;
     }
 
-    /// Records that the loop is running. Returns how long a job that arrives now may have waited.
+    /// Notes that the worker's loop is running. Returns how long a job that is read now might have sat in the socket.
     pub(crate) fn beat(&mut self) -> Duration {
         let moment = Moment::now();
         let (now, pause) = (moment.of_runtime, moment.since(self.last_beat));

@@ -64,17 +64,16 @@ pub(super) struct SubscriptionTask {
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) origin: Origin,
-    /// The topic's identity (its origin) as known before the last `SUBSCRIBE`. The client asks for it again with
-    /// `ORIGIN` after each `SUBSCRIBE`, to detect a topic that was recreated in between. `None` if the node does not
-    /// support `ORIGIN`.
+    /// The topic's identity just before the last `SUBSCRIBE`. It is compared with the answer to the following `ORIGIN`
+    /// command, to detect a topic that was recreated in between. `None` if the node does not support `ORIGIN`.
     pub(super) unconfirmed: Option<Origin>,
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<ReorderBuffer>,
     pub(super) is_table: bool,
     /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
     pub(super) deletions: Option<DeletionLines>,
-    /// A table subscription first delivers the current value of each key. This is the offset at which that phase ends:
-    /// the highest end that any node has reported, or 0 before the first report. `None` after that phase, and for other
+    /// The offset at which a table subscription has delivered the current value of every key. It is the highest end
+    /// that any node has reported, or 0 before the first report. `None` once the table is complete, and for other
     /// subscriptions.
     pub(super) table_end: Option<u64>,
     pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
@@ -156,8 +155,8 @@ impl SubscriptionTask {
         }
     }
 
-    /// Subscribes at the current position. If `kept` is true, a pattern subscription starts at that position even
-    /// though retention has deleted some of the later records.
+    /// Subscribes at the current position. With `kept`, a pattern subscription accepts that retention has deleted some
+    /// records after that position, and gets those that remain.
     fn subscribe(&mut self, wire: &mut Wire, kept: bool) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
         let command = KeySubscribeCommand {
@@ -205,11 +204,11 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Stores the offset up to which a node will send the table (the current value of each key). Fails if a previous
-    /// node reported a higher offset.
+    /// Stores the offset at which the node's table (the current value of each key) ends. Fails if a previous node
+    /// reported a higher end.
     ///
-    /// That previous node skipped each value that is replaced before its own, higher offset. If the table ended
-    /// earlier, it would lack those keys: their old values were skipped, and their new ones would not have arrived.
+    /// A lower end would lose keys. The previous node skipped every value that is replaced before its end, and the
+    /// replacements might lie beyond the lower end.
     fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
             Some(known) if end < known => Err(ConnectionError::Unexpected(format!(
@@ -251,8 +250,8 @@ impl SubscriptionTask {
         let key = keys.as_ref().map(Keys::as_str);
         let mut wire = Box::pin(self.connect(&client, &node)).await?;
         let (mut connected, is_shared) = (false, wire.is_shared);
-        // For a pattern subscription: the range of Lamport times whose records retention has deleted. After such a
-        // deletion the task subscribes again with `--kept`, and this is set only until the answer arrives.
+        // The range of Lamport times that a pattern subscription has missed because of retention. Set only while
+        // waiting for the answer to a new `SUBSCRIBE` with `--kept`.
         let mut deleted: Option<(u64, u64)> = None;
         loop {
             let next = async {

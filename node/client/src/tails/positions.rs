@@ -58,8 +58,8 @@ impl TailState {
 enum PendingCommand {
     Origin,
     Subscribed,
-    /// The `ORIGIN` that follows a `SUBSCRIBE`, to check that the topic was not recreated. Its answer is compared with
-    /// this value, which was known before the subscription delivered any record.
+    /// The `ORIGIN` command that follows a `SUBSCRIBE`. Holds the topic's identity from before the subscription. If the
+    /// answer differs, the topic was recreated.
     Confirmation(Box<Origin>),
 }
 
@@ -68,7 +68,8 @@ pub(super) struct Positions {
     tails: BTreeMap<Arc<str>, Box<TailState>>,
     /// The connected node and its cluster.
     node: Option<(Arc<str>, Option<ClusterId>)>,
-    /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
+    /// The commands that await an answer, each with its topic and the sequence number of its `SUBSCRIBE`. `None` stands
+    /// for an `UNSUB`.
     awaited: VecDeque<Option<(PendingCommand, Arc<str>, u64)>>,
     last_attempt: u64,
     /// Whether some `SUBSCRIBE` is postponed until [`Self::subscribe_rest`] runs. This happens when a topic was

@@ -81,9 +81,8 @@ impl Piece {
     }
 }
 
-/// Returns the arrival time of the entry's latest record, as cluster time in microseconds since the Unix epoch. The
-/// entry is committed within milliseconds of that time. Ignores records that are copies, and returns `None` if the
-/// entry has no other records.
+/// Returns when the entry's latest record arrived, in cluster time (microseconds since the Unix epoch). This is within
+/// milliseconds of the entry's commit. Copied records are ignored. Returns `None` if no record is left.
 pub fn arrival_time_us(entry: &Entry) -> Option<i64> {
     let batch = (entry.kind == EntryKind::Records).then(|| Batch::decode(entry.payload()).ok())??;
     let own = batch.records.iter().filter(|record| !record.extras().is_copy());

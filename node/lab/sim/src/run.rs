@@ -382,8 +382,7 @@ async fn run_full_simulation(world: &World) {
 async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
     let was_ahead = cluster.is_cluster_time_ahead();
-    // Stop no node while another node is rejoining with an empty disk, because a majority might need all the remaining
-    // nodes.
+    // Do not stop a node while another is rejoining with an empty disk, because a majority might need all the others.
     let absent = (dice.permille(500) && cluster.may_lose_a_node()).then(|| dice.index(cluster.hosts.len()));
     if let Some(absent) = absent {
         let host = &cluster.hosts[absent];

@@ -40,13 +40,13 @@ pub(crate) enum Tasks {
     WithDeletions,
 }
 
-/// How much work one log entry does for a long operation, such as a large deletion. Applies to simulations with steps
-/// and children.
+/// How much of a long operation, such as a large deletion, one log entry does. Applies to simulations whose jobs have
+/// steps and child jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweeps {
     Usual,
-    /// Very little work per log entry: even cancelling a few child jobs or deleting a small queue takes several
-    /// entries. In production, that takes thousands of jobs.
+    /// Very little work per log entry, so that even cancelling a few child jobs or deleting a small queue spans several
+    /// entries. In production, this happens only with thousands of jobs.
     Tiny,
 }
 
@@ -147,8 +147,8 @@ impl Settings {
         // Keep the faults well apart: a parent job needs many commits, so the cluster must be available for a good part
         // of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // Add `seed / 3`, because `step_faults` and `choose_formats` both choose by the remainder modulo 3. With the
-        // plain seed, each fault in `step_faults` would always run with the same log formats.
+        // Add `seed / 3` so that each fault runs with every choice of log formats. With the plain seed, `step_faults`
+        // and `choose_formats` would both choose by `seed % 3`.
         settings.choose_formats(seed + seed / 3);
         settings
     }
@@ -157,8 +157,8 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // The same feature pairs recur in rounds of `SEEDS_FOR_ALL_PAIRS` seeds. Adding the round's number changes the
-        // log formats from round to round, so three rounds test each pair with all three choices.
+        // The feature pairs repeat every `SEEDS_FOR_ALL_PAIRS` seeds. Shift the choice of log formats on each
+        // repetition, so that each pair is tested with all three choices.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
@@ -197,8 +197,8 @@ impl Settings {
         (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());
     }
 
-    /// Selects NATS clients. Their first stream switches the log to format 2, but the clients that test that format are
-    /// still not started.
+    /// Makes the run use NATS clients. Turns off the clients that test log format 2, although creating a NATS stream
+    /// switches the log to that format.
     pub(crate) fn use_nats(&mut self, nats: Nats) {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
@@ -220,8 +220,8 @@ impl Settings {
         }
     }
 
-    /// Selects the worker clients, which start after `after`. Workers that start late find groups that were created in
-    /// log format 1.
+    /// Makes the run use worker clients, which start after the delay `after`. With a delay, the log begins in format 1,
+    /// so the workers find groups that were created in that format.
     pub(crate) fn use_workers(&mut self, after: Duration) {
         (self.workers_after, self.format_2_after, self.interrupts_cleaning) = (Some(after), None, false);
         self.window = WindowLimits::DEFAULT;

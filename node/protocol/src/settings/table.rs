@@ -1,8 +1,9 @@
 //! The macro that generates Rust types from a table of settings.
 //!
-//! A row is `name: type = default => { fields of its Field }`. If the value has another type in a change, write `as`
-//! and that type, as in `keys: Option<String> as String`. After the default, `since` states which log format added the
-//! setting.
+//! A row is `name: type = default => { … }`. The braces describe the setting, in the form of a `Field`. After the
+//! default, `since` states which log format added the setting.
+//!
+//! A request to change a setting can use a different type. Give it with `as`, as in `keys: Option<String> as String`.
 
 use super::{Field, TAGGED_FORMAT};
 

@@ -88,8 +88,8 @@ class JobCancelled(WiberError):
 
 
 class JobLost(WiberError):
-    """The job was deleted because of a limit. Inside a handler, the error has another meaning: the job no longer
-    belongs to this worker, and might be running elsewhere.
+    """Outside a handler: the job was deleted because of a limit. Inside a handler: the job no longer belongs to
+    this worker, and might be running elsewhere.
     """
 
 
@@ -159,8 +159,8 @@ def of_other_version(text: str) -> InvalidData:
 
 
 class TooLarge(Refused, Reject):
-    """The call added nothing, because the commit would become too large. This is the commit that ends the job or
-    stores the current step.
+    """The call added nothing, because too much would have to be committed together with the job's end or the
+    current step.
 
     If the handler does not catch this error, the job is dead at once.
     """

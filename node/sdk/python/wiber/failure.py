@@ -1,7 +1,7 @@
 """Logs failed attempts, and calls the hooks of dead jobs.
 
-The hooks run before the worker sends the answer that makes the job dead. If the worker crashes before it
-answers, the cluster offers the job to another worker as a crashed job. So each hook runs at least once.
+Each hook runs at least once. For that, the worker runs the hooks before it reports the final failure to the
+cluster. If it crashes in between, the cluster hands the job to another worker, marked as crashed.
 """
 
 from __future__ import annotations
@@ -128,8 +128,8 @@ async def _report_death(caller: Caller, job: Job, error: BaseException, context:
 
 
 async def report_crashes(cluster: Cluster, caller: Caller, keep: Callable[[asyncio.Task[None]], None]) -> None:
-    """Reports the jobs of the worker's queue that have died without an answer. Each report's task is passed to
-    `keep`, so that a stopping worker waits for it.
+    """Reports the queue's jobs that died without an answer from their worker. Passes the asyncio task of each
+    report to `keep`, so that a stopping worker waits for it.
     """
     queue = caller.worker.queue.name
 

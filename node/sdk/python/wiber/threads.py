@@ -135,8 +135,8 @@ def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
         try:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
-            # If a handler raised these exceptions, only log them. On the library's own loop they can only come from a
-            # signal, which gevent can deliver to any greenlet, so re-raise them.
+            # On the handlers' loop, only log these exceptions. On any other loop, re-raise them: there they can only
+            # come from a signal, which gevent can deliver to any greenlet.
             if name != HANDLERS:
                 raise
             logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
@@ -184,10 +184,10 @@ def in_thread(work: Callable[[], None]) -> None:
 
 @functools.cache
 def give_up_pools_at_exit() -> None:
-    """Limits how long Python's exit waits for pool threads that handlers have started.
+    """Limits how long Python waits at exit for pool threads that handlers have started.
 
-    At exit, Python waits for every thread of a `ThreadPoolExecutor`, such as those of `asyncio.to_thread`. The
-    threads that handlers start are daemon threads, so only daemon threads get the limit.
+    Python normally waits for every `ThreadPoolExecutor` thread, including those of `asyncio.to_thread`. The
+    limit applies only to daemon threads, because that is the kind that handlers start.
     """
 
     def join(thread: threading.Thread, until: float, timeout: float | None = None) -> None:

@@ -262,8 +262,8 @@ export class Message<Result = unknown> {
    */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // Passing a `Message` as a job's data is a mistake. Throw only if that message has a job name. Without a name, it
-    // just causes a warning, because released versions accept it.
+    // Passing a `Message` as a job's data is a mistake. Throw if the message has a job name. Otherwise only warn,
+    // because released versions accept it.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);

@@ -38,8 +38,8 @@ import { sleep } from "./time.js";
  */
 const PAUSE_MS = 500;
 /**
- * How many times to send a step that the cluster refuses for a duplicate message id without saying which message it
- * is. A lagging node cannot tell, but a later answer might. After the last try, the refusal is final.
+ * How many times to send a step that is refused for a duplicate message id, if the refusal does not say which
+ * message. A lagging node does not know which, but a later answer might. After the last try, the refusal is final.
  */
 const MAX_DUPLICATE_ID_TRIES = 5;
 const STAY_FORMAT = 6;
@@ -50,13 +50,13 @@ export class ClusterStepStore implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
   /**
-   * True if the handler's run has already ended in a step that waits, for example for child jobs. The handler's
-   * result or error is then ignored.
+   * True once a waiting step (such as waiting for child jobs) has ended this run of the handler. Whatever the
+   * handler then returns or throws is ignored.
    */
   isAnswered = false;
   /**
-   * Set if the job has reached a step that waits, but goes to sleep only after its handler has ended. The worker
-   * keeps the job until then. The value is the options of the `STEP` request that `fallAsleep` will send.
+   * The options of the `STEP` request that `fallAsleep` will send. Set when the job has reached a waiting step, but
+   * must not sleep until its handler has ended. The worker keeps the job meanwhile.
    */
   postponed: string | undefined;
   /**
@@ -186,11 +186,10 @@ export class ClusterStepStore implements StepStore {
   }
 
   /**
-   * Sends a step that can put the job to sleep, such as a wait for a signal or for child jobs.
+   * Sends a step that can put the job to sleep, such as waiting for a signal or for child jobs.
    *
-   * If the job has a unique name or a key, the option `--stay` postpones the sleep until the handler has ended.
-   * Without it, cancelling the sleeping job would release the name and the key while the handler's `finally` blocks
-   * still run.
+   * A job with a unique name or a key sleeps only after its handler has ended (`--stay`). Otherwise, cancelling the
+   * job could release the name and the key while the handler's `finally` blocks still run.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
     const [{ lease }, { cluster }] = [this, this.context];
@@ -229,8 +228,8 @@ export class ClusterStepStore implements StepStore {
       try {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
-        // A node that rejects the syntax might not know `--stay`, so stop assuming that the cluster supports this
-        // option. A restore can bring back older nodes.
+        // A syntax error can mean that the node does not know `--stay`, for example after a restore to older nodes. So
+        // stop assuming that the cluster supports it.
         if (codeOf(error) === "usage") clustersSupportingStay.delete(this.context.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
@@ -264,8 +263,8 @@ export class ClusterStepStore implements StepStore {
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {
-      // Call `check` only once the run is over. Before that, `check` would throw as soon as the handler is told to
-      // stop, but a step that has already run must still be stored.
+      // Skip `check` while the run lasts. It throws as soon as the handler is told to stop, but a step that has already
+      // run must still be stored.
       if (this.isAnswered || !lease.isRunning) this.check();
       const { receipt } = lease.delivery;
       try {

@@ -55,8 +55,8 @@ struct IndexedValues {
     /// `(number of the queue, offset of the dead letter)`. The fields `name` and `key` omit the queue's number, because
     /// it is part of their hashes.
     letter: Option<(u64, u64)>,
-    /// Set if the job died by a crash or timeout that no worker has reported yet. The value is `(number of the queue,
-    /// earliest time at which a worker can be asked to report it)`.
+    /// Set if the job died of a crash or a timeout, until a worker has told its application. Holds the queue's number,
+    /// and the earliest time at which a worker can be asked to do so.
     crash: Option<(u64, u64)>,
     /// How much this job counts towards `max_ended_jobs`: 1, plus 1 for each of its steps, because steps use memory
     /// too.
@@ -252,8 +252,8 @@ impl Cards {
         last.map(|(_, offset)| *offset)
     }
 
-    /// Returns the queue position of the next job whose death by crash or timeout can be offered to a worker at
-    /// `now_ms`. The worker then reports the death to its application.
+    /// Returns the position of the next job that died of a crash or a timeout, and whose death is due to be reported at
+    /// `now_ms`. A worker then gets the job, only to tell its application.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes

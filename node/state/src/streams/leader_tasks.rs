@@ -18,11 +18,11 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// Maximum number of advisories (NATS event notifications) that wait for the leader to store them. Further ones are not
-/// stored.
+/// Maximum number of advisories (NATS event notifications) that can wait for the leader to store them. Further ones are
+/// dropped.
 ///
-/// The leader's other kinds of tasks need no limit. Each belongs to a row of a topic's table (`table.rs`), and the
-/// number of rows is already limited.
+/// The leader's other pending work needs no limit: each item belongs to a row in a topic's table (`table.rs`), and rows
+/// are limited.
 const MAX_ADVISORIES: usize = 1_000_000;
 
 /// Identifies a leader task: `(stream name, task kind, number)`. See [`wiber_protocol::stream_op::Fulfilment::number`].
@@ -36,7 +36,7 @@ pub struct LeaderTask {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderAction {
-    /// The message at `offset` is a schedule. It is due at the cluster time `due_us`.
+    /// The message at `offset` defines a schedule, whose next run is due at the cluster time `due_us`.
     Schedule {
         offset: u64,
         due_us: i64,
@@ -108,8 +108,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Removes tasks of `stream` until the budget `work` is used up. If `below` is given, removes only the schedules
-    /// below that offset. Returns true if the removal is complete.
+    /// Removes the leader's pending tasks for `stream`, until the budget `work` is used up. With `below`, removes only
+    /// the schedules below that offset. Returns true if the removal is complete.
     pub(crate) fn remove_some(
         &mut self,
         stream: &Arc<str>,
@@ -159,11 +159,10 @@ impl Streams {
         }
     }
 
-    /// Marks a task of the leader as done if `record` was published to carry it out. If the task is a repeating
-    /// schedule, adds its next run.
+    /// If the leader published `record` to carry out one of its pending tasks, marks that task as done. For a repeating
+    /// schedule, also adds the next run.
     ///
-    /// Returns false if the task is obsolete: it is already gone, or its schedule's message was deleted. A record that
-    /// carries out no task returns true.
+    /// Returns false only if that task is obsolete: it is already gone, or its schedule's message was deleted.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

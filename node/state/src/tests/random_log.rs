@@ -111,7 +111,7 @@ impl RandomLog {
         }
     }
 
-    /// Returns the key of a group of `topic`. `name` comes from [`NAMES`], whose first entry stands for the name of
+    /// Returns the key of the group `name` of `topic`. The first name in [`NAMES`] is a placeholder for the name of
     /// [`Self::group`].
     fn group_named(&self, topic: &str, name: &str) -> Key {
         Key::group(topic, if name == NAMES[0] { &self.group.name } else { name })

@@ -1,7 +1,7 @@
 //! Adds records to a topic, and deletes records when the topic's settings or a request require it.
 //!
-//! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A record either has its own *row* in
-//! the topic's table, or is part of a *span* of consecutive records (`topic.rs`).
+//! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A topic tracks a record either
+//! individually, as a *row* of its table, or as part of a *span* of consecutive records (`topic.rs`).
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
@@ -33,8 +33,8 @@ pub(crate) struct Arrival {
     pub downtime_ms: u64,
     /// Whether `downtime_ms` is provisional. If so, a later entry can correct the time of the record.
     pub is_unsure: bool,
-    /// Whether the current log entry has already deleted as much as one entry is allowed to. Adding the record then
-    /// deletes at most `MIN_DELETIONS_AT_ONCE` old records, or spans of records, to make room.
+    /// Whether the current log entry has used up its budget for deletions. If so, making room for this record deletes
+    /// at most `MIN_DELETIONS_AT_ONCE` old records or runs of records.
     pub is_out_of_work: bool,
     /// For a tombstone: whether the caller itself deletes the older records with the same key.
     pub sweeps_key: bool,
@@ -220,11 +220,11 @@ impl Topic {
         (records > 0 || bytes > 0).then_some((records, bytes))
     }
 
-    /// Deletes the oldest stored records (one row, or part of a span) to bring the topic within its size limits.
-    /// Returns false if the topic is already within them.
+    /// Deletes some of the oldest records, to bring the topic closer to its size limits. Returns false if it is already
+    /// within them.
     ///
-    /// Also returns false, and deletes nothing, while old values of keys are being deleted because `keep_per_key` was
-    /// lowered. That deletion might free enough room by itself.
+    /// Also does nothing and returns false while a lowered `keep_per_key` is still deleting old values, because that
+    /// might free enough room.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;
@@ -305,8 +305,8 @@ impl Topic {
         self.repeat(MAX_DELETIONS_AT_ONCE, Self::enforce_settings_step);
     }
 
-    /// Removes the topic's own settings, so that the cluster's retention applies again. Also deletes the topic's
-    /// records up to the log entry `expired`, which retention has already done for the other topics.
+    /// Removes the topic's own settings, so that the cluster's retention applies again. To catch up with the other
+    /// topics, deletes the records up to the log entry `expired`.
     pub(crate) fn use_cluster_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {
@@ -339,8 +339,8 @@ impl Topic {
         table
     }
 
-    /// Deletes the record at `offset`, and returns whether it was deleted. A record in a span can be deleted only if it
-    /// is the topic's oldest record.
+    /// Deletes the record at `offset`, and returns whether it was deleted. A record that has no row in the topic's
+    /// table can be deleted only if it is the oldest.
     pub(crate) fn remove(&mut self, offset: u64) -> bool {
         if let Some(table) = self.table_mut().filter(|table| table.get(offset).is_some()) {
             return table.remove(offset).is_some();

@@ -25,8 +25,8 @@ impl Topic {
             .get_or_insert(downtime_ms.cast_signed());
     }
 
-    /// Sets the clock of an empty topic 35 years (2^40 ms) ahead. Records that are older than the cluster then still
-    /// get a non-negative time on that clock.
+    /// Moves an empty topic's clock 35 years (2^40 ms) ahead, so that records that are older than the cluster do not
+    /// get negative times.
     pub(crate) fn allow_old_records(&mut self, downtime_ms: u64) {
         self.rare_mut().uncounted_ms = Some(downtime_ms.cast_signed() - (1 << 40));
     }
@@ -67,8 +67,8 @@ impl Topic {
         by_ttl.into_iter().chain(self.max_age_expiry_ms()).min()
     }
 
-    /// Returns the topic's table if the oldest record never expires (`Life::Lasting`), and otherwise `None`. The caller
-    /// then needs the table to find the oldest record that does expire.
+    /// Returns the topic's table only if the oldest record never expires (`Life::Lasting`). In that case, the caller
+    /// must search the table for the oldest record that does expire.
     fn table_if_oldest_permanent(&self) -> Option<&RowTable> {
         let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
@@ -89,11 +89,10 @@ impl Topic {
 
     /// Deletes the records that expire at [`Self::next_expiry_ms`].
     ///
-    /// An expiring record can take the older records of its key with it. Those are deleted first, and with `in_steps`,
-    /// only one per call.
+    /// In some cases, the older records with the same key must go too. They are deleted first. With `in_steps`, each
+    /// call deletes only one of them.
     ///
-    /// Returns the expired record's key if a NATS stream might have to publish a delete marker for it, see
-    /// [`delete_marker_key`].
+    /// Returns the expired record's key if a NATS stream might need a delete marker for it (see [`delete_marker_key`]).
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_settings_step() {
             return None;

@@ -11,8 +11,8 @@ use tokio::{
 
 /// Maximum number of new connections that wait in the kernel until the node accepts them.
 const BACKLOG: i32 = 1_024;
-/// Maximum number of sockets. Beyond it, a socket is closed: preferably one whose address the host name no longer
-/// resolves to, otherwise the new one.
+/// Maximum number of sockets. To stay within it, close a socket for an address that the host name no longer has. If
+/// there is none, close the new socket.
 const MAX_SOCKETS: usize = 8;
 /// How often [`Sockets::open_new_addresses`] should be called.
 pub const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_millis(500);

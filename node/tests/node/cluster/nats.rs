@@ -101,7 +101,7 @@ impl Client {
         answer.is_empty()
     }
 
-    /// Waits until every subscription that `other` has made so far receives the messages that this client publishes.
+    /// Waits until this client's messages reach all subscriptions that `other` has made so far.
     fn await_subscriptions_of(&mut self, other: &mut Self) {
         let subject = format!("known.{}", rand::random::<u64>());
         other.send_and_flush(&format!("SUB {subject} 98\nUNSUB 98 1"));

@@ -128,8 +128,8 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, old, new, &publishers, &members);
     served.check_and_add_round(cluster);
-    // Fill an extra index segment before the ones that the test compares, because log cleaning will delete the first
-    // segment. Over a third of that segment consists of deleted records from the archive.
+    // Add an extra index segment, which the test does not compare. Log cleaning will delete the first segment, because
+    // over a third of it is deleted records from the archive.
     if released_format() > 1 {
         add_index_segment(cluster, "early");
     }
@@ -138,7 +138,8 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, new, old, &publishers, &members);
     served.check_and_add_round(cluster);
-    // The first release cannot read later index segments, and rebuilds them from the log.
+    // Skip the check for the first release. It cannot read the index segments of later versions, so it rebuilds them
+    // from the log.
     if released_format() > 1 {
         for (at, segments) in written.iter().enumerate() {
             assert_segments_kept(cluster, at, segments);

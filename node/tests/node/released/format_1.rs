@@ -290,8 +290,8 @@ fn check_groups(cluster: &Cluster) {
         [(2, 1), (3, 1)]
     );
 
-    // The old release refused a publish to this topic, and the log contains that publish. A replay must refuse it
-    // again, although log format 2 has other limits.
+    // The log contains a publish to this topic that the old release refused. A replay must refuse it too, despite the
+    // different limits of log format 2. So this new message gets offset 1.
     let answer = conn.ask("PUB one-too-many --id more x");
     assert!(answer.starts_with("OK published more 1 "), "{answer}");
 }

@@ -50,9 +50,8 @@ impl ClockSync {
             })
     }
 
-    /// Returns a bound on how far this node's cluster time is from that of a majority of the voters. Uses the majority
-    /// whose times are closest. Each voter promises to keep its clock model only for a while, so the bound expires with
-    /// those promises.
+    /// Returns how far, at most, this node's cluster time is from that of the closest majority of voters. The bound
+    /// expires, because each voter promises to keep its clock model only for a while.
     pub(super) fn majority_within(&self, mut all: Vec<PeerDistance>) -> Option<Bound> {
         all.sort_unstable_by_key(|away| away.reach_ns);
         let mut worst = Bound {

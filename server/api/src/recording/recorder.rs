@@ -61,8 +61,8 @@ impl Recorder {
         &self.view
     }
 
-    /// Returns the index of the newest frame, as it would be numbered if the whole recording were saved. Only valid
-    /// while the recording is shorter than ten minutes.
+    /// Returns the index that the newest frame would have in a saved recording. Only valid while the recording is
+    /// shorter than ten minutes.
     pub fn last_frame(&self) -> usize {
         self.ring.frame_count() - 1
     }
@@ -170,7 +170,7 @@ impl Recorder {
         trace.len() < count
     }
 
-    /// Removes each node's list of last log entries from `change` if the view already has the same list. Returns the
+    /// Empties each node's `tail` (its last log entries) in `change` if it equals the one in the view. Returns the
     /// names of those nodes.
     fn drop_same_tails(&self, change: &mut Change) -> Vec<String> {
         let drop_same = |node: &mut NodeView| {

@@ -157,8 +157,8 @@ pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Re
     if url::form_urlencoded::parse(query).any(|(name, _)| !TICKET_PARAMETERS.contains(&&*name)) {
         return Some(Err(Denied::BeyondTicket(&TICKET_PARAMETERS)));
     }
-    // Read the key filter from the query. The route parses the query again, but cannot end up with a different filter,
-    // because it refuses a parameter that is given twice.
+    // Read the key filter from the query. The handler later parses the query again. It sees the same filter, because it
+    // refuses duplicate parameters.
     let asked = Filter {
         key: form_field(query, "key"),
         keys: form_field(query, "keys"),

@@ -179,8 +179,8 @@ async fn again(
         .await
         .map_err(|error| publish_error(error, &asked.new_id))?;
     let mut enqueued = Enqueued::default();
-    // Report a duplicate only if the returned id differs from ours, which means that another job already has the unique
-    // name. With our id, the job was stored by this request or by an earlier attempt of it.
+    // A different id means that another job already has the unique name, so report a duplicate. The same id means that
+    // this request stored the job, now or in an earlier attempt.
     (enqueued.id, enqueued.duplicate) = (stored.id().to_owned(), stored.id() != asked.new_id);
     enqueued.serial = stored.serial();
     Ok(Json(enqueued))

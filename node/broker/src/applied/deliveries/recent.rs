@@ -1,8 +1,8 @@
-//! Remembers which records were recently granted to consumer tasks on other nodes.
+//! Remembers, on the leader, which records the consumer tasks of other nodes were recently allowed to send to clients.
 //!
-//! A *grant* allows a task to send one record to a client. A *result* is the list of grants for one request. A node
-//! normally gets the result when it applies the request. A node that has fallen behind asks the leader for the result
-//! instead, so that it can give the records back unsent. The leader looks the result up here.
+//! A *grant* is that permission for one record, and a *result* lists the grants for one request. A node normally learns
+//! the result by applying the request. A node that has fallen behind asks the leader instead, so that it can give the
+//! records back unsent.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct RecentResults {
-    /// For each consumer task, by its mailbox id: the `by_age` key of its newest result. Older results are not needed,
-    /// because a task waits for only one result at a time.
+    /// Maps each consumer task's mailbox id to the key of its newest result in `by_age`. Older results are not needed,
+    /// because a task waits for only one at a time.
     newest: BTreeMap<u64, u64>,
     /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
     by_age: BTreeMap<u64, (u64, u64, Vec<DeliveryGrant>)>,

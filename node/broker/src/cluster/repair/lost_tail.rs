@@ -104,9 +104,8 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
     let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
     silent.sort();
-    // Once all members have answered, no lost entry can matter beyond the end of their longest log. But first check
-    // that the members are known: a log that has lost all entries lists none, so `silent` would be empty although
-    // nobody has answered.
+    // Once all members have answered, lower the bound to the end of their longest log. Skip this if no members are
+    // known, as in a log that has lost all entries: `silent` is then empty although nobody has answered.
     if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
         bound.lower_to(ends.values().copied().max().flatten());
     }
@@ -135,8 +134,8 @@ async fn fetch_last_log_id(replica: &Replica, id: RaftId, member: &Member) -> Op
     }
 }
 
-/// Returns whether the member `id` is still the leader in the term of `vote`, the vote that it reported. The vote alone
-/// is no proof: a former leader keeps its vote after a restart, in which it could have lost entries too.
+/// Returns whether the member `id` still leads in the term of its reported `vote`. The vote alone is no proof: a leader
+/// that has restarted keeps its vote, but might have lost entries too.
 async fn is_still_leader(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
     if !vote.committed || vote.voted_for != id || vote.term < replica.log.voted_term() {
         return false;

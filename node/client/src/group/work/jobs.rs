@@ -100,12 +100,10 @@ impl Group {
     /// Cancels jobs for this group, and returns how many were cancelled. The worker of a running job gets
     /// [`WorkError::Cancelled`] when it next answers or extends the deadline.
     ///
-    /// Cancelling a dead job drops its dead letter. A selection by key includes a dead job only if that job blocks the
-    /// key.
+    /// Cancelling a dead job drops its dead letter. Cancelling by key affects a dead job only if it blocks that key.
     ///
-    /// If the request gets no reply, the client resends it, and then cannot tell how many jobs the first request
-    /// cancelled. The call then returns [`WorkError::Unknown`], with a text that says the request is complete: all the
-    /// jobs are cancelled.
+    /// If a reply is lost and the request has to be resent, the count is unknown. The call then returns
+    /// [`WorkError::Unknown`], although all the jobs are cancelled. The error's text says so.
     pub async fn cancel(&self, jobs: JobsToCancel) -> Result<u64, WorkError> {
         let named = match &jobs {
             JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),

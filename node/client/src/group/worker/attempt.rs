@@ -160,8 +160,8 @@ impl Worker {
         }
     }
 
-    /// Returns whether other jobs might have to wait for this job: it has a unique name, or it has a key and its queue
-    /// is ordered by key. In a group that is not a queue, the order is not checked, so any key counts.
+    /// Returns whether other jobs might have to wait for this one. That is so if it has a unique name, or if it has a
+    /// key in a queue that is ordered by key. Outside a queue, every key is assumed to block.
     async fn blocks_other_jobs(&self, offset: u64, id: &str, has_key: bool) -> Result<bool, WorkError> {
         let (client, name) = (&self.group.client, &*self.group.topic);
         let queue = match &*self.group.name {

@@ -56,7 +56,8 @@ enum PublishResult {
     },
     /// This attempt stored nothing, and the client does not retry.
     Refused,
-    /// This attempt either stored nothing or has an unknown result. If the record has an id, the client retries.
+    /// The publish is not settled: this attempt stored nothing, or its result is unknown. The client retries if the
+    /// record has an id.
     Open,
 }
 

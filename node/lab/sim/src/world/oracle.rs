@@ -429,7 +429,7 @@ impl Oracle {
         self.0.lock().log.topics()
     }
 
-    /// Returns the highest offset of a topic that a client knows from an acknowledgement or a strong read.
+    /// Returns the highest offset of `topic` that any client has seen in an acknowledgement or a strong read.
     pub fn floor(&self, topic: &str) -> u64 {
         self.0.lock().floors.get(topic).copied().unwrap_or(0)
     }

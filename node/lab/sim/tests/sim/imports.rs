@@ -1,6 +1,5 @@
-//! Imports a stream in two passes while nodes lose power. Each import step is sent to all nodes at once, to imitate
-//! retries that race with the original request. Then the test redrives the messages that the stream's consumer has
-//! given up, also through all nodes at once.
+//! Imports a stream in two passes while nodes lose power. Then redrives the messages that the stream's consumer has
+//! stopped retrying. Each request goes to all nodes at once, to imitate retries that race with the original.
 
 use std::time::Duration;
 
@@ -67,8 +66,8 @@ async fn run_copy_pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>
         let after = source.last().map_or(0, |message| message.sequence);
         let (mut last, known) = (after, source.len());
         source.extend((0..20).map(|_| {
-            // With this deliberate bug, leave no gaps between the sequence numbers. Importing a gap twice would make
-            // the nodes panic before their copies can be compared.
+            // When this deliberate bug is on, leave no gaps in the sequence numbers. A gap that is imported twice would
+            // make the nodes panic before the test can compare their copies.
             let kinds = if mutant::is_broken(Mutant::ImportNotFenced) {
                 1
             } else {

@@ -104,8 +104,8 @@ impl<'a> TopicCommand<'a> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         match &self.op {
-            // Only `Create` refuses a name that looks like a pattern. The other actions must accept such a name,
-            // because publishing to it creates the topic anyway.
+            // Only `Create` refuses a name that looks like a pattern. A publish can still create a topic with such a
+            // name, so the other actions must accept it.
             TopicAction::Create { settings, .. } => {
                 ensure(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),

@@ -30,8 +30,8 @@ class Connections(middleware.Middleware):
     def _lent_caches(self) -> Iterator[None]:
         """Reuses cache connections across attempts.
 
-        Django keeps its caches in the context, which is new in each attempt. Without this, each attempt would
-        connect again.
+        Django keeps its caches in context variables, and each attempt gets a fresh context. Without this, each
+        attempt would connect again.
         """
         try:
             lent = self._spare.pop()

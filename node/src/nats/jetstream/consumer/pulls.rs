@@ -124,8 +124,8 @@ impl Pulls {
         taken
     }
 
-    /// Calls `serve` with only the older requests in the queue: those whose sequence number, `serial`, is below
-    /// `added`. Afterwards puts the newer requests back at the end of the queue.
+    /// Calls `serve` while the queue holds only the older requests: those with a sequence number below `added`. Then
+    /// appends the newer requests again.
     pub(super) fn with_oldest_requests<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {

@@ -71,7 +71,8 @@ impl State {
         times.into_iter().flatten().min()
     }
 
-    /// Returns when the oldest removable job ended. Each result in a `results.<queue>` topic also counts as such a job.
+    /// Returns the earliest end time among the jobs that can be removed, and among the results in `results.<queue>`
+    /// topics.
     fn first_end_ms(&self) -> Option<u64> {
         let of_cards = self.jobs.cards.pages_by_end_time().next().map(|(ms, _)| ms);
         of_cards
@@ -90,8 +91,8 @@ impl State {
             .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + RESULT_GRACE_MS <= clock_ms)
     }
 
-    /// Frees disk space by removing ended jobs early. It removes those that ended in the first half of the time between
-    /// the oldest job's end and now. The leader repeats this while a disk stays nearly full.
+    /// Frees disk space by removing the oldest ended jobs early. The cutoff is halfway between the earliest end time
+    /// and now. The leader repeats this while a disk stays nearly full.
     pub(crate) fn free_ended_jobs_early(&mut self) {
         if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
             self.jobs.hurry_ms = first_ms
@@ -113,8 +114,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // Allow some slack, so that jobs are removed only roughly oldest first. If the end times of several
-                // pages interleave, an exact order would cost one page visit for each job.
+                // Remove jobs only roughly oldest first. When the end times of several pages interleave, an exact order
+                // would need one page scan per job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit_card_page(
                     key,
@@ -126,8 +127,8 @@ impl State {
         }
     }
 
-    /// Does one step of the background work on a queue's stored job states (cards). A step is one of: create the card
-    /// of a delayed job, check a page of cards, or update a card whose dead letter was deleted.
+    /// Does one step of background work on a queue's stored job states. It creates the state of a delayed job, checks
+    /// one page of states, or updates a job whose dead letter was deleted.
     fn run_register_upkeep(&mut self, number: u64, work: &mut WorkBudget) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
@@ -207,10 +208,10 @@ impl State {
         }
     }
 
-    /// Updates the stored job states after consumed records were deleted.
+    /// Updates the stored job states after records were deleted because they had been consumed.
     ///
-    /// This matters in two cases. A NATS work queue deletes messages without asking the consumer groups. And when a
-    /// dead letter is deleted, its job must stop pointing to it.
+    /// Only two kinds of topic need this: a NATS work queue, which deletes messages without asking the consumer groups,
+    /// and a dead-letter topic, because a job must not point to a deleted dead letter.
     pub(crate) fn sync_cards_after_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
             if self.streams.get(&name).is_some() || self.jobs.register_of_dead_topic(&name).is_some() {
@@ -262,12 +263,11 @@ impl State {
         true
     }
 
-    /// Forgets the done jobs among `offsets` whose records a request has just deleted, such as a NATS purge with a
-    /// wildcard subject.
+    /// Forgets the done jobs among `offsets`. Call it after a request, such as a NATS purge with a wildcard subject,
+    /// has deleted their records.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
-        // Skip topics with `keep_per_key`. The code below assumes that a deleted record that counts as `Cancelled` was
-        // purged. But with `keep_per_key`, a record also counts as `Cancelled` when a newer one with its key replaces
-        // it, and that job must keep its result.
+        // Skip topics with `keep_per_key`. There, a record that was merely replaced by a newer one looks purged (both
+        // count as `Cancelled`), but its job must keep its result.
         let topic = self
             .topics
             .get(queue)
@@ -292,8 +292,8 @@ impl State {
         }
     }
 
-    /// Continues removing what the stored job states still hold about deleted jobs. Does only as much work as one log
-    /// entry is allowed (a few milliseconds).
+    /// Continues to erase the traces of deleted jobs from the stored job states. Stops when this log entry's work
+    /// budget (a few milliseconds) is used up.
     pub(crate) fn continue_job_erasure(&mut self) {
         let mut work = work_per_entry();
         while work.0 > 0
@@ -443,7 +443,7 @@ impl State {
         }
     }
 
-    /// Records that an ended job of the queue `number` is removed earlier than the queue's settings say.
+    /// Notes that an ended job is being removed earlier than its queue's settings ask. `number` identifies the queue.
     pub(in crate::apply) fn record_early_removal(&mut self, number: u64, ended_ms: u64) {
         let early = Some((self.clock_ms, self.clock_ms - ended_ms));
         if self.jobs.register(number).early != early {

@@ -59,9 +59,9 @@ impl Consumers {
 
     /// Applies a node's request for messages.
     ///
-    /// `is_kept` is true if the stream deletes each message that no consumer needs any more. A consumer without
-    /// acknowledgements then keeps each granted message until the node has sent it. Otherwise, the stream could delete
-    /// the message too early.
+    /// `is_kept` is true if the stream deletes messages once no consumer needs them. A consumer without
+    /// acknowledgements must then keep each message until the node has sent it, or the stream could delete it too
+    /// early.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,

@@ -12,8 +12,8 @@ use super::holders::{Holder, Holders};
 #[derive(Default)]
 pub(crate) struct FreeHolders {
     next: VecDeque<(u64, u64)>,
-    /// The number of ready members that have not been added to `next` yet. They are added on demand, starting behind
-    /// the member `after` and skipping the member `left_out`.
+    /// The number of ready members that are not in `next` yet. They are added on demand, beginning with the one that
+    /// follows `after`. The member `left_out` is skipped.
     unseen: usize,
     after: u64,
     left_out: Option<u64>,

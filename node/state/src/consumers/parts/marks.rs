@@ -26,9 +26,9 @@ pub(crate) struct DeadLetterMarks {
     /// The number of dead letters that are marked as redriven or dropped. Deleted letters still count. Letters that are
     /// older than the consumer do not.
     count: u64,
-    /// The dead letters up to this offset were stored before the consumer was created. A redrive or drop affects them
-    /// only if it names them explicitly, because an earlier consumer of the same name might have handled them already.
-    /// Always 0 before log format 4.
+    /// The dead letters up to this offset are older than the consumer. An earlier consumer of the same name might have
+    /// handled them, so they are redriven or dropped only when a request names them explicitly. Always 0 before log
+    /// format 4.
     inherited: u64,
 }
 
@@ -52,8 +52,8 @@ impl DeadLetterMarks {
         self.scope == dead.created_index
     }
 
-    /// Attaches the marks to a dead-letter topic that was restored. Pass the restored topic's `created_index` as
-    /// `scope`. A restore preserves offsets, so the marks stay valid.
+    /// Points these marks (which dead letters were redriven or dropped) at a restored dead-letter topic. `scope` is
+    /// that topic's `created_index`. The marks stay valid, because a restore preserves offsets.
     pub(crate) fn rebind_to_topic(&mut self, scope: u64) {
         self.scope = scope;
     }
@@ -78,9 +78,8 @@ impl DeadLetterMarks {
         self.end_of_range(offset).is_some()
     }
 
-    /// Forgets which letters were redriven or dropped, for those that the topic `dead` has deleted from its start. If
-    /// the topic itself was deleted and created again, its offsets have restarted, so this forgets all letters and
-    /// returns true.
+    /// Forgets the marks (redriven or dropped) of the letters that were deleted from the start of the topic `dead`. If
+    /// the whole topic was recreated, forgets all marks and returns true.
     pub(crate) fn sync_with_topic(&mut self, dead: &Topic) -> bool {
         let is_other = !self.belong_to(dead);
         if is_other {

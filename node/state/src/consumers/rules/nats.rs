@@ -120,7 +120,7 @@ impl Consumer {
         has_ended
     }
 
-    /// Applies `ack` to a *kept* message, which is neither pending nor acknowledged. Returns `Some(true)` if the
+    /// Applies `ack` to a message that is no longer pending, but was never acknowledged. Returns `Some(true)` if the
     /// message has now ended, `Some(false)` if it is pending again, and `None` if the caller must handle `ack`.
     fn acknowledge_kept(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
         let (step, state) = match ack {
@@ -136,10 +136,8 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again after its node failed to send it.
-    ///
-    /// This applies only to a message that has used up its attempts, or that needs no acknowledgement. Otherwise it
-    /// does nothing and returns false.
+    /// Makes a message pending again after its node failed to send it. Returns false and does nothing, unless the
+    /// message has used up its attempts or needs no acknowledgement.
     fn requeue_unsent(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
@@ -292,9 +290,8 @@ impl Consumer {
     }
 
     pub(crate) fn keep_unacked(&mut self, offset: u64) {
-        // The consumer remembers only a limited number of these messages, so `keep` can evict the oldest. Count the
-        // evicted message as lost, unless it needs no acknowledgement: it was then already counted as done at its
-        // delivery.
+        // The list of unacknowledged messages is limited, so `keep` can evict the oldest. Count that message as lost.
+        // With `AckPolicy::None`, do not: it was already counted as done when it was delivered.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -372,10 +369,10 @@ impl Consumer {
         true
     }
 
-    /// Counts a *kept* message (neither pending nor acknowledged) as ended with `state`.
+    /// Counts a message as ended with `state`. Use this for a message that is no longer pending, but was never
+    /// acknowledged.
     ///
-    /// With `AckPolicy::None`, the message was already counted as done when it was delivered. It stays done, and is not
-    /// counted twice.
+    /// With `AckPolicy::None`, `state` is ignored: the message was counted as done when it was delivered, and stays so.
     fn count_kept_end(&mut self, offset: u64, state: JobState) {
         if self.definition.ack_policy == AckPolicy::None {
             self.uncount_done();
@@ -448,9 +445,11 @@ impl Consumer {
             })
     }
 
-    /// Finds the deleted messages that this consumer must forget. The deletion covers `offsets` and all records below
-    /// `start`. Yields `Some(offset)` for each message to forget, and `None` for each other offset checked, so that the
-    /// caller can count the work.
+    /// Finds the messages that this consumer must forget after a deletion of `offsets` and of all records below
+    /// `start`.
+    ///
+    /// Yields one item per offset checked, so that the caller can count the work. The item is `None` if there is
+    /// nothing to forget.
     pub(crate) fn find_deleted_messages(
         &self,
         start: u64,
@@ -533,8 +532,7 @@ impl Consumer {
         self.progress.begin_at(offset.max(1));
     }
 
-    /// Resets a replicated consumer to `offset`. Earlier messages that the consumer no longer retries stay
-    /// unacknowledged.
+    /// Resets a replicated consumer to `offset`. Messages before `offset` that ran out of retries stay unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
         self.backlog.prune_cancelled(offset, context.source);
         self.reset(context.log_index, offset);

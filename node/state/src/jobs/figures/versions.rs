@@ -36,8 +36,8 @@ pub(crate) struct VersionSighting<'a> {
 pub(crate) struct Versions {
     /// The worker versions that were seen recently, in the order in which they first appeared.
     live: Vec<LiveVersion>,
-    /// The changes of the version that the queue's workers run, as `(date, new version)`, oldest first. Once the list
-    /// is full, its first entry is not reported as a change: it only shows which version the second entry replaced.
+    /// The history of the version that the queue's workers run, as `(date, new version)`, oldest first. In a full list,
+    /// the first entry is not reported: it only shows which version the second one replaced.
     marks: Vec<(u64, String)>,
 }
 

@@ -23,9 +23,8 @@ use crate::{
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 const MAX_SCANNED_CHILDREN: usize = 65_536;
 const MAX_LOOKED_UP_CHILDREN: usize = 2_048;
-/// Limits the search for the child that holds up a parent job. Of the unfinished children that the parent waits for,
-/// the search examines the first `FIRST_EXAMINED_CHILDREN`. Of the rest, it examines only one from each queue that it
-/// has not seen yet.
+/// When searching for the child that holds up a parent job, examine this many unfinished children. After that, examine
+/// only one child from each queue that has not come up yet.
 const FIRST_EXAMINED_CHILDREN: usize = 16;
 const MAX_EXAMINED_JOBS: usize = 64;
 
@@ -50,8 +49,8 @@ impl State {
             .join()
     }
 
-    /// Returns how many child jobs are already stored for one of a parent's waits for children, so that the parent need
-    /// not send them again. `serial` identifies the parent job, and `join` names the wait.
+    /// Returns how many child jobs a parent has already stored, so that it need not send them again. `serial`
+    /// identifies the parent. `join` names the step that waits for these children.
     pub fn stored_child_count(&self, queue: &str, serial: u64, join: &str) -> u64 {
         let join = self
             .join_named(queue, serial, join)
@@ -67,8 +66,8 @@ impl State {
         progress.is_some_and(|progress| now_ms < progress.clock_ms + PROGRESS_PERIOD_MS)
     }
 
-    /// Returns each step of a job, without the step's value. Values are stored as records in a hidden topic. If a step
-    /// has a value, it is paired with the `(offset, size)` of that record.
+    /// Returns a job's steps. For a step with a value, also returns the `(offset, size)` of the record that holds the
+    /// value in a hidden topic.
     pub fn steps(&self, queue: &str, serial: u64) -> Vec<(JobStep, Option<(u64, u64)>)> {
         let card = self.card_at(queue, serial).unwrap_or_default();
         card.steps
@@ -144,8 +143,8 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // A job without steps can be blocked too: by a sleeping job that keeps their common key locked. So if the queue
-        // has any sleeping jobs, always look for a blocking reason.
+        // Even a job without steps can be blocked, if a sleeping job holds the lock on its key. So look for a blocking
+        // reason whenever the queue has sleeping jobs.
         let has_sleepers = self
             .consumers
             .get(&self.queue_group_key(number))

@@ -175,8 +175,8 @@ impl Model {
         });
     }
 
-    /// Seeks the queue to a random offset after the last cancelled job. Once the queue has passed a cancelled job, it
-    /// forgets the cancellation, but the model does not. So seeking further back would make the two differ.
+    /// Moves the queue's position to a random offset after the last cancelled job. An earlier offset would make the
+    /// queue and the model differ, because only the model still remembers old cancellations.
     fn seek(&mut self) {
         let cancelled = self
             .jobs

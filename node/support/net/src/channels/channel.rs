@@ -31,7 +31,7 @@ const MAX_UNSENT_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     Open = 1,
-    /// Allows the other side to send one data frame. This frame's number is the maximum size in bytes.
+    /// Allows the other side to send one data frame. The number in the `Grant` frame is the maximum size, in bytes.
     Grant = 2,
     /// Carries data. This frame's number says how many bytes follow.
     Data = 3,
@@ -78,8 +78,8 @@ struct State {
 struct ChannelSide {
     /// The last data frame, and how much of it was read.
     received: (Vec<u8>, usize),
-    /// How many bytes the next data frame can have in each direction, as allowed by a `Grant` frame. 0 means that a new
-    /// grant is needed first. This side grants `may_receive`, and the other side grants `may_send`.
+    /// The maximum size of the next incoming data frame, as this side has granted it. `may_send` is the same for
+    /// outgoing frames, as the other side has granted it. 0 means that a new `Grant` frame is needed first.
     may_receive: usize,
     may_send: usize,
     is_paused: bool,

@@ -12,9 +12,11 @@ use wiber_protocol::{work::LastAnswer, work_op::Verdict};
 
 use crate::mutant::{self, Mutant};
 
-/// A group stores consecutive deliveries with the same answer as one range. These constants limit the number of ranges.
-/// A group's limit is `CLUSTER_RANGE_BUDGET / number of consumers`, clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one
-/// for each pending record. A group that exceeds its limit forgets its oldest deliveries.
+/// These constants limit how many answers a group remembers. They count ranges: consecutive deliveries with the same
+/// answer. Over its limit, a group forgets the oldest.
+///
+/// Each group gets an equal share of `CLUSTER_RANGE_BUDGET`, clamped to `FEWEST_RANGES..=MOST_RANGES`. It also gets one
+/// range per pending record.
 const FEWEST_RANGES: usize = 4;
 const MOST_RANGES: usize = 4_096;
 const CLUSTER_RANGE_BUDGET: usize = 131_072;
@@ -25,8 +27,7 @@ pub(crate) struct RecentAnswers {
     /// Runs of deliveries with the same answer: maps the first delivery number to `(last delivery number, answer)`. A
     /// group without failures has few runs.
     ranges: BTreeMap<u64, (u64, LastAnswer)>,
-    /// The answers are complete only above this delivery number. At or below it, a delivery without an entry in
-    /// `ranges` might still have been answered.
+    /// Up to and including this delivery number, answers can be missing from `ranges`.
     incomplete_to: u64,
 }
 

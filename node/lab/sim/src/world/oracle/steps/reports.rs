@@ -83,8 +83,8 @@ impl StepOracle {
     fn check_report(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
         let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
         let fault = match report {
-            // A step must not run again if an earlier delivery of the job has stored its value. A value from a later
-            // delivery is no fault, because the worker of an outdated delivery can still be running.
+            // Once a step's value is stored, no later delivery of the job may run the step again. An earlier delivery
+            // may, because its worker can still be running.
             Report::Ran { job, name, delivery } => {
                 let job = find(*job).filter(|job| job.delivery >= *delivery || job.is_over())?;
                 let earlier = job.values.get(name).filter(|(_, stored_by)| stored_by < delivery);
