@@ -43,9 +43,8 @@ macro_rules! parts {
             }
         )+
 
-        /// Downloads the code of the page that the server has rendered. Call this before hydration. Otherwise hydration
-        /// would wait for the download, and during that wait the live view could change and no longer match the
-        /// server's HTML.
+        /// Downloads the code of the page that the server has rendered. Call this before hydration. If hydration had to
+        /// wait for the download, the live data could change meanwhile and no longer match the server's HTML.
         pub async fn download_rendered() -> Result<(), SplitLoaderError> {
             match document().get_element_by_id("part").and_then(|part| part.get_attribute("data-name")).as_deref() {
                 $(Some($part::NAME) => $part::download().await.map(drop),)+

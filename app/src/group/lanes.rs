@@ -46,7 +46,7 @@ const COLUMNS: Columns = &[
 const MAX_ROWS: usize = 12;
 /// The figure spans at most this time.
 const MAX_SPAN_MS: i64 = 60_000;
-/// Attempts that overlap are drawn in up to this many lines of their lane.
+/// Maximum number of rows in which a lane of the figure draws overlapping attempts.
 const MAX_LINES: usize = 4;
 
 /// The start and the end of the figure, in Unix milliseconds.

@@ -124,9 +124,10 @@ impl MessageHistory {
         }
     }
 
-    /// Returns the kind of the message's last step in `group`. Returns `None` while the message waits for an earlier
-    /// message with the same key. A waiting message can have steps only if the group was moved back, and those steps
-    /// are from before the move.
+    /// Returns the kind of the message's last step in `group`.
+    ///
+    /// Returns `None` while the message waits for an earlier one with the same key. Any steps that it has are then
+    /// outdated: they date from before the group was rewound.
     pub(super) fn last_step(self, group: &str) -> Option<Kind> {
         let life = self.life.value.read();
         let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;

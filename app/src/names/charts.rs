@@ -71,8 +71,8 @@ impl Span {
         (0..FIGURE_SERIES[self.0].1).rev().map(bucket).collect()
     }
 
-    /// Returns a bucket's rate. The newest bucket is still filling, so it has no rate until half of its time has
-    /// passed.
+    /// Returns a bucket's rate. The newest bucket has none until half of its period has passed, because it is still
+    /// filling.
     fn rate(self, bucket: &Bucket, count: u64, per_ms: f64, now_ms: i64) -> Option<f64> {
         let passed_ms = self.step_ms().min(now_ms - bucket.at_ms);
         (passed_ms * 2 >= self.step_ms()).then(|| as_float(count) * per_ms / as_float(passed_ms))

@@ -11,8 +11,8 @@ use super::scale::JUMP_TICKS;
 /// a shown number ends in the same digits as its Lamport time.
 const BASE_MULTIPLE: u64 = 1_000;
 
-/// Keeps the diagram's numbers small: `value` is subtracted from the Lamport times, starting at the time `first` and
-/// ending where the next `Base` begins.
+/// An amount that the diagram subtracts from Lamport times to keep its numbers small. It applies from the time `first`
+/// until the next `Base`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
     pub first: u64,

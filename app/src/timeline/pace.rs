@@ -13,8 +13,8 @@ use super::{filter::Filter, trace::EventId};
 const STEADY_REDRAW_INTERVAL_MS: f64 = 500.0;
 /// After a quiet period, this many extra redraws can run without waiting.
 const BURST_REDRAWS: f64 = 6.0;
-/// The diagram is redrawn one last time this many microseconds after the last visible event. By then, unanswered
-/// messages count as lost and the heartbeat band should appear. The final redraw shows both.
+/// The diagram is redrawn one last time this many microseconds after the last visible event. That redraw shows the
+/// unanswered messages as lost, and adds the band for heartbeats.
 const FINAL_REDRAW_DELAY_US: i64 = 1_100_000;
 
 /// Limits the rate of redraws, using the generic cell rate algorithm (GCRA).
@@ -25,7 +25,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Reserves a slot for the next redraw, and returns how many milliseconds the caller must wait before redrawing.
+    /// Schedules the next redraw, and returns how many milliseconds the caller must wait for it.
     pub fn reserve(&mut self, now_ms: f64) -> f64 {
         let wait_ms = (self.due_ms - BURST_REDRAWS * STEADY_REDRAW_INTERVAL_MS - now_ms).max(0.0);
         self.due_ms = self.due_ms.max(now_ms) + STEADY_REDRAW_INTERVAL_MS;
@@ -35,8 +35,8 @@ impl RateLimit {
 
 /// Returns a value that changes whenever the diagram must be redrawn.
 ///
-/// Each new visible event changes it. Hidden events, such as heartbeats, change it just once: when one comes more than
-/// `FINAL_REDRAW_DELAY_US` after the last visible event.
+/// Each new visible event changes it. After the last visible event, hidden events such as heartbeats cause only one
+/// more change, once `FINAL_REDRAW_DELAY_US` has passed.
 pub fn redraw_key(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
     let is_settled = arrived.back()?.corrected_us - last.corrected_us > FINAL_REDRAW_DELAY_US;

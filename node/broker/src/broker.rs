@@ -126,8 +126,8 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving_replica(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // The Lamport clock cannot advance while its write to disk hangs, so a new record could get a Lamport time that
-        // is too low. Refuse clients at once in that case, even before the node is marked as out of service.
+        // While the write of the Lamport clock to disk hangs, a new record could get too low a Lamport time. So refuse
+        // clients at once, without waiting for the node to be marked as out of service.
         let late = || {
             self.local
                 .lamport

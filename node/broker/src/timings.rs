@@ -1,8 +1,8 @@
-//! How long a node waits for the other nodes. The setting `network` in `cluster.yaml` selects all of these times
-//! together, because some of them must be the same on all nodes, and most depend on each other.
+//! The timeouts between nodes. The setting `network` in `cluster.yaml` selects them as a set, because most depend on
+//! each other, and some must be the same on all nodes.
 //!
-//! The Raft engine has two rules. A heartbeat counts only if it is answered within one heartbeat interval. A vote counts
-//! only if it is answered within the shortest election timeout, and the voter answers after a flush.
+//! They must allow for two limits of the Raft engine. A heartbeat must be answered within one heartbeat interval. A
+//! vote request must be answered within the shortest election timeout, which includes the voter's disk flush.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub struct Timings {
     /// starts an election once the leader has been silent for `election_timeout_max` plus the random timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// How long a voter delays its answer to the question "have you lost the leader too?". Another voter asks this when
-    /// it loses contact with the leader. If the asked voter does not notice the loss within this time, it answers "no".
+    /// When asked "have you lost the leader too?", a voter waits up to this long to notice the loss itself. If it does
+    /// not, it answers "no".
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
@@ -51,9 +51,9 @@ pub struct Timings {
     /// After a new term begins, a node waits this long for the old leader to answer the records already forwarded to
     /// it.
     pub forward_late_answer: Duration,
-    /// The leader treats a member as failed after this time without an answer. The time starts when the leader sent the
-    /// last request that the member answered. So even a healthy member can seem silent for one heartbeat interval plus
-    /// one round trip. `member_silence` must be longer than that sum.
+    /// The leader treats a member as failed after this time without an answer, counted from the sending of the last
+    /// answered request. It must exceed one heartbeat interval plus one round trip, because even a healthy member can
+    /// seem silent for that long.
     pub member_silence: Duration,
     /// If a change of voters is still unfinished after this time, the leader completes it. A change that the current
     /// leader started normally finishes sooner by itself.
@@ -123,8 +123,8 @@ static WAN: Timings = Timings {
 };
 
 impl Timings {
-    /// Returns how long the leader keeps an advance request. An advance request is a node's request for a NATS
-    /// consumer's next messages, made before these messages exist (see `write/advances.rs`).
+    /// Returns how long the leader keeps a node's request for a NATS consumer's next messages, if these messages do not
+    /// exist yet (see `write/advances.rs`).
     pub fn advance_request_lifetime(&self) -> Duration {
         self.read_index / 2
     }
@@ -142,8 +142,8 @@ impl Timings {
         self.election_timeout_max
     }
 
-    /// Returns how long a leader can lack answers from a majority. After this time, the other nodes have probably
-    /// elected a new leader.
+    /// Returns how long a leader can go without answers from a majority before the other nodes have probably replaced
+    /// it.
     pub(crate) fn isolation_timeout(&self) -> Duration {
         self.member_silence * 3
     }

@@ -78,9 +78,8 @@ struct CensusVoters {
 }
 
 impl CensusVoters {
-    /// Returns whether a majority of the members reports the cluster `new`, and no address reports a different cluster.
-    /// Addresses that do not answer are ignored, because former members never answer and would block the switch to a
-    /// restored cluster.
+    /// Returns whether a majority of the members reports the cluster `new`, and no address reports another one. Silent
+    /// addresses are ignored. Otherwise a former member could block the switch to a restored cluster for ever.
     fn have_changed_to(&self, new: &str, census: &Census) -> bool {
         let vote = |node| census.vote_of(node);
         let mut votes = self.used.iter().chain(&self.witnesses).filter_map(vote);
@@ -179,8 +178,8 @@ impl Dialer {
         [&voters.members[..], &voters.referred].concat()
     }
 
-    /// Returns whether the client has reached only nodes of another cluster for `FOREIGN_CLUSTER_TIMEOUT`, without
-    /// being allowed to switch to that cluster.
+    /// Returns whether the client has been stuck for `FOREIGN_CLUSTER_TIMEOUT`: it reaches only nodes of another
+    /// cluster, and is not allowed to switch to that cluster.
     pub(crate) fn is_stranded(&self) -> bool {
         self.voters()
             .stranded_since
@@ -310,8 +309,8 @@ impl Dialer {
         }
     }
 
-    /// Switches the client to the cluster that won the poll of its addresses (`census`), if a switch is allowed.
-    /// Returns whether that cluster won with a majority.
+    /// Switches the client to the cluster that its addresses report in `census`, if a switch is allowed. Returns
+    /// whether a majority of them agreed.
     fn apply_census(&self, census: &Census) -> bool {
         let Ok(Some(choice)) = census.choice() else {
             return false;
@@ -332,9 +331,8 @@ impl Dialer {
         choice.is_majority
     }
 
-    /// Keeps asking all addresses for their cluster id, in the background, until a majority agrees. Otherwise they
-    /// would be asked only when a connection is opened, and the client could stay with the wrong cluster for as long as
-    /// its connections last.
+    /// Keeps asking all addresses for their cluster id in the background, until a majority agrees. Without this, the
+    /// client could stay with the wrong cluster until it next opens a connection.
     fn start_confirming_cluster(self: &Arc<Self>) {
         if !self.is_confirming.swap(true, Ordering::Relaxed) {
             tokio::spawn(repeat_census(Arc::downgrade(self), self.options.keepalive));
@@ -347,8 +345,8 @@ async fn repeat_census(dialer: Weak<Dialer>, pause: Duration) {
         sleep(pause).await;
         let Some(dialer) = dialer.upgrade() else { return };
         let _counting = dialer.last.lock().await;
-        // Clear `is_confirming` before polling the addresses, so that an address change during the poll starts a new
-        // task. That task sets the flag again, and the `swap` below then ends this task.
+        // Clear the flag first, so that an address change during the poll can start a new task. This task then finds
+        // the flag set again at the `swap` below, and ends.
         dialer.is_confirming.store(false, Ordering::Relaxed);
         if dialer.apply_census(&dialer.take_census(None).await)
             || dialer.is_confirming.swap(true, Ordering::Relaxed)

@@ -26,8 +26,8 @@ pub const ORIGIN_FILE: &str = "origin.json";
 
 /// The path and the node addresses that a data folder last ran with.
 ///
-/// A copy that runs with other addresses does not update these values while the original folder exists. So every later
-/// start detects again that the folder is a copy.
+/// They reveal that a folder is a copy. A copy that runs with other addresses keeps the original's values while the
+/// original exists, so it is recognised at every start.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Origin {
     folder: PathBuf,

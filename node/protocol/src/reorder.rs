@@ -136,8 +136,8 @@ impl<T> Reorder<T> {
         }
     }
 
-    /// Returns the time of the next call to [`Self::pop`], assuming that no item arrives earlier. Returns `None` if no
-    /// item is held.
+    /// Returns when [`Self::pop`] must next be called, unless an item arrives before then. Returns `None` if no item is
+    /// held.
     pub fn next_due_us(&self) -> Option<u64> {
         let (arrived_us, _) = self.arrivals.first_key_value()?.0;
         Some(arrived_us.saturating_add(self.limits.hold_us))

@@ -27,8 +27,7 @@ pub struct Chunks {
 }
 
 impl Chunks {
-    /// Returns the chunks whose range of original log entries ends at or after `log_index`, in the order of these
-    /// ranges.
+    /// Returns the chunks that cover the original log entries from `log_index` on, in the order of those entries.
     pub fn chunks_from(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
         self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)
     }
@@ -40,9 +39,8 @@ impl Chunks {
             .filter(|chunk| chunk.first_index <= log_index)
     }
 
-    /// Registers the chunk of copied records that is stored in the log entry `entry`. Returns false if the chunk was
-    /// planned from an outdated state. A valid chunk covers a range of entries that either begins at `uncleaned`, or
-    /// replaces whole older chunks.
+    /// Registers a chunk of copied records, stored in the log entry `entry`. Returns false if the chunk is outdated. To
+    /// be valid, it must either continue the cleaning at `uncleaned`, or replace whole older chunks.
     pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
         let Chunk {
             first_index,

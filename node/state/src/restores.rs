@@ -40,12 +40,12 @@ pub struct Restores {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Restore {
-    /// The restore's name: the first of the topics that the user has asked to restore.
+    /// The restore is named after the first topic that the user asked to restore.
     pub name: Arc<str>,
     pub begun: Begun,
     /// The sequence number expected for the restore's next record. A record with a lower number is a repeat.
     pub next: u64,
-    /// The topics being restored. For a queue, the value is the number under which the states of its jobs are stored.
+    /// The topics being restored. A queue maps to the number that identifies it in its jobs' stored states.
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
     /// The pieces of the encoded [`FinalPart`] that have arrived so far.
     pub staged: Vec<Bytes>,

@@ -23,8 +23,8 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// Returns a work budget worth about 4 ms. Applying a log entry can spend one such budget on unfinished deletions, and
-/// a second one on the entry's own requests.
+/// Returns a work budget of about 4 ms. Each log entry gets two: one for continuing earlier deletions, and one for its
+/// own requests.
 pub(super) fn work_per_entry() -> WorkBudget {
     WorkBudget(purgeable_per_entry() * WorkBudget::REMOVAL_COST)
 }
@@ -40,7 +40,8 @@ pub(super) fn min_request_budget() -> WorkBudget {
     WorkBudget(work_per_entry().0 / 32)
 }
 
-/// Maximum number of unfinished sweeps. At this limit, requests that could add a sweep are refused.
+/// Maximum number of unfinished sweeps (deletions that span several log entries). At this limit, requests that could
+/// start another are refused.
 const MAX_SWEEPS: usize = 4_096;
 
 /// The unfinished sweeps (deletions that span several log entries). They are served round-robin.
@@ -49,9 +50,9 @@ pub struct Sweeps {
     queue: VecDeque<Sweep>,
     /// The topics that are being deleted: each has a queued [`SweepTask::Deletion`].
     deleting: BTreeSet<Arc<str>>,
-    /// The most recently finished deletions, each as `(log index of the request, topic, records deleted)`. The number
-    /// omits records that the request's outcome already counted (see [`Sweep::uncounted`]). The list is used only to
-    /// build replies, and never affects `apply`.
+    /// The most recently finished deletions, as `(log index of the request, topic, count)`. The count is of the deleted
+    /// records that the request's outcome did not report ([`Sweep::uncounted`]). Used only for replies, never by
+    /// `apply`.
     ended: VecDeque<(u64, Arc<str>, u64)>,
     /// How much more deletion work the requests in the current log entry may do.
     pub(super) work: WorkBudget,
@@ -60,10 +61,9 @@ pub struct Sweeps {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sweep {
     pub topic: Arc<str>,
-    /// The log entry of the request that started the sweep, or `u64::MAX` if no request did.
+    /// The index of the log entry that requested this deletion, or `u64::MAX` if it was not requested.
     pub log_index: u64,
-    /// How many more records this deletion has removed than the request's outcome reported. `None` if the outcome
-    /// already included all of them.
+    /// The number of deleted records that the request's outcome did not report. `None` if it reported all of them.
     pub uncounted: Option<u64>,
     pub task: SweepTask,
 }
@@ -79,8 +79,8 @@ pub(super) enum SweepTask {
     /// Tells the topic's consumer groups that records of their pending jobs were deleted. The fields are `(next group,
     /// next offset, exclusive end offset)`.
     Jobs(Arc<str>, u64, u64),
-    /// Cancels the redriven jobs that match a purge. Otherwise these jobs would still be delivered from their dead
-    /// letters. The `Key` is the next consumer to visit, and [`Purge::next`] is the next offset.
+    /// Cancels the jobs that match a purge and are being retried from their dead letters. They would otherwise still be
+    /// delivered. The `Key` is the next consumer to visit, and [`Purge::next`] is the next offset.
     Redriven(Key, Purge),
     /// Catches up after `retention: done` is set on a topic: finds the records whose jobs have already ended. The first
     /// field is the next offset to check. For a dead-letter topic, the second is the consumer that wrote the letters.
@@ -104,7 +104,8 @@ impl Sweeps {
         self.queue.len() >= MAX_SWEEPS
     }
 
-    /// Returns whether `topic` has an unfinished sweep that was requested at or before the entry `log_index`.
+    /// Returns whether a large deletion in `topic` is still running that was requested at or before the entry
+    /// `log_index`.
     pub(super) fn has_unfinished(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
         self.queue.iter().any(is_meant)
@@ -116,8 +117,8 @@ impl Sweeps {
         self.deleting.contains(topic)
     }
 
-    /// Returns how many more records the request at `log_index` has deleted than its outcome reported. A large deletion
-    /// continues over later log entries, and this returns `None` until it has finished.
+    /// Returns how many deleted records the outcome of the request at `log_index` did not report. Returns `None` while
+    /// that deletion is still running, which can take several log entries.
     pub(super) fn uncounted_deletions(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended

@@ -28,7 +28,7 @@ pub struct MessagePlace {
 pub struct FollowedMessage {
     pub place: MessagePlace,
     pub id: String,
-    /// The first words. `null` for the role `look`, and for a message without text.
+    /// The first words of the message. `null` if the message has no text, or if the user has only the role `look`.
     pub excerpt: Option<String>,
     /// The node that received the message from its publisher.
     pub node: String,
@@ -42,7 +42,8 @@ pub struct FollowedMessage {
     pub next: Option<u64>,
 }
 
-/// The steps that a message went through in the cluster. Times are in microseconds since a node received the message.
+/// The steps that a message went through in the cluster. Times are in microseconds, counted from the message's arrival
+/// at a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageWay {

@@ -123,9 +123,9 @@ fn target_dir(out_dir: &Path) -> PathBuf {
 
 /// Compiles the page, and returns the path of the wasm file.
 fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
-    // Pass on this build's `erase_components` setting. The setting changes the HTML that Leptos renders, so the page
-    // can hydrate the gateway's HTML only if both builds agree. `.cargo/config.toml` enables it, but `cargo install
-    // --git` ignores that file when it builds the gateway.
+    // Build the page with the same `erase_components` setting as the gateway. Otherwise Leptos renders different HTML,
+    // and hydration fails. The setting can vary, because `cargo install --git` ignores `.cargo/config.toml`, which
+    // enables it.
     let flags = match env::var_os("CARGO_CFG_ERASE_COMPONENTS") {
         Some(_) => "--cfg=erase_components",
         None => "",

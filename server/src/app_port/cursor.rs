@@ -23,8 +23,8 @@ use super::{
 };
 use crate::feeds::{Encoding, Event};
 
-/// While a client catches up on missed records, each pause for the rate limit is extended by this time. Several records
-/// can then be written at once.
+/// While a client catches up on missed records, each rate-limit pause is lengthened by this much, so that several
+/// records can be written at once.
 const PAUSE_STEP: Duration = Duration::from_millis(5);
 
 /// Why a cursor delivers nothing more.

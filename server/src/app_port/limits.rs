@@ -19,11 +19,11 @@ use crate::app_figures::Cause;
 const BURST_WINDOW: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
-/// A user's limit on storing records is this many times the user's limit on reads. The limit is measured in records of
-/// up to 1 KiB.
+/// How many records a user may read from the log, per read request that the user is allowed. A record counts once more
+/// for each full KiB of its size.
 const RECORDS_PER_READ: u32 = 100;
-/// The penalty for a request that a rate limit refuses, in extra units of the `Input` limit. That limit delays the
-/// client. So a client that floods the gateway is slowed down until only about half of its requests are refused.
+/// A request that a rate limit refuses costs this many extra units of the `Input` limit, which delays the client. This
+/// slows a flooding client down until only about half of its requests are refused.
 const REFUSAL_UNITS: u32 = 16;
 /// The frame size limit includes this many extra bytes, because an SDK sends all its subscriptions in one frame.
 const FRAME_EXTRA_BYTES: usize = 256 << 10;
@@ -150,8 +150,8 @@ impl Account {
             HOUR / self.limits.conversations_per_h;
     }
 
-    /// Charges one item of `bytes` bytes to the limit `pace`. Returns when the user can continue, or `None` if the user
-    /// need not wait.
+    /// Charges one item of `bytes` bytes to the rate limit `pace`. Returns the time until which the user must wait, or
+    /// `None` if there is no wait.
     pub(super) fn spend(&self, pace: WaitingRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)

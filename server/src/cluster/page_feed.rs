@@ -41,7 +41,7 @@ pub(crate) struct PageFeed {
     urgency: Urgency,
     nodes_sent_at: Instant,
     trace_sent_at: Instant,
-    /// The time from which a full burst (`BURST_FRAMES`) of frames with log positions can be sent again.
+    /// When the rate limit for frames with log positions will allow a full burst (`BURST_FRAMES`) again.
     rested_at: Instant,
 }
 

@@ -90,8 +90,8 @@ impl ScenarioPlayer {
             heal(&self.faults, &scenario).await;
             return Err(error);
         }
-        // If the scenario has no faults of its own, like the one that is played after a partition, send one message
-        // directly to each node that claims to be the leader.
+        // A scenario without faults, such as the one after a partition, sends one message directly to each node that
+        // claims to lead.
         for node in self.faults.cluster.view().nodes {
             let leads = node
                 .live_status()

@@ -27,8 +27,8 @@ from_params!(ChangeQuery {
 pub(super) struct CreateQuery {
     #[schemars(flatten, with = "ChangeQuery")]
     pub(super) id: Option<String>,
-    /// Starts the topic at offset 1. Otherwise, if a topic of this name was deleted within the last week, the offsets
-    /// continue where that topic ended.
+    /// Starts the topic at offset 1. Without this flag, a topic that is recreated within a week of its deletion
+    /// continues at its old offsets.
     pub(super) from_one: bool,
 }
 

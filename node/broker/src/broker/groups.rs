@@ -36,8 +36,7 @@ use crate::{
     write::{PublishResult, purpose},
 };
 
-/// Maximum number of queued background changes that `commit_posts` commits at once. `POST_RETRY_PAUSE` is the pause
-/// after a failed commit.
+/// Maximum number of queued background changes that `commit_posts` commits at once.
 const MAX_POSTS_PER_COMMIT: usize = 256;
 const POST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -68,9 +67,8 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
-/// Handles one client's group requests. Every record that a request commits carries the id of the client's connection.
-/// So if the connection is revoked partway through a request that needs several commits, the remaining commits have no
-/// effect.
+/// Handles one client's group requests. Their records carry the id of the client's connection. So revoking the
+/// connection also stops a request that has made only some of its commits.
 #[derive(Clone, Copy)]
 pub(crate) struct GroupRequests<'a> {
     broker: &'a Broker,
@@ -272,8 +270,8 @@ impl<'a> GroupRequests<'a> {
     }
 }
 
-/// Drops the least urgent queued changes after a full disk has refused the whole batch `refused`. The remaining changes
-/// can then be committed. Never drops a member's request to leave its group.
+/// Drops the least urgent queued changes, so that the rest can be committed on a full disk. `refused` is the batch that
+/// did not fit. Never drops a member's request to leave its group.
 fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
     let state = replica.state.read();
     let purpose =

@@ -347,8 +347,8 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     }
 }
 
-/// If a crash interrupted a cut (a deletion of the log's start), returns the last entry that the cut must still delete.
-/// A cut first saves a snapshot and then deletes the entries, so a crash can come between the two steps.
+/// Returns the entry up to which the log's start must still be deleted, if a crash interrupted that deletion. The crash
+/// can come after the snapshot is saved and before the entries are deleted.
 fn unfinished_cut_end(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep

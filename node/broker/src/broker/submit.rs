@@ -31,9 +31,8 @@ pub(crate) struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether these records are traced in full: every node then logs each step of their processing.
     pub is_followed: bool,
-    /// If true, the records wait for room in the queue for as long as it takes, and only then does the commit timeout
-    /// start. Set it for publishers that might not ask for a reply, and so would not notice records that a timeout has
-    /// dropped.
+    /// If true, the commit timeout starts only once the records have found room in the queue, however long that takes.
+    /// Set it for publishers that might not ask for a reply: they would not notice a timeout.
     pub is_patient: bool,
 }
 

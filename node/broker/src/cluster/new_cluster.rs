@@ -88,13 +88,13 @@ pub fn force_new_cluster(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // Tell a new request from options that were left in the service's command line after an earlier start forced a new
-    // cluster. `--prepare` is never left there. So a request is new only if it has `--prepare`, and `--give-up-entry`
-    // names a different entry than before.
+    // Decide whether the options are a new request, or are left over in the service's command line from an earlier
+    // start. A new request has `--prepare`, which is never left there, and names a different entry in
+    // `--give-up-entry`.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
-    // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
-    // warning. The node must start, so that the other nodes can repair its log.
+    // If `--force-new-cluster` is left over from an earlier start, only warn about a failure here: the node must start,
+    // so that the other nodes can repair its log.
     let is_cut = match give_up::truncate_damaged_log(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");
@@ -196,9 +196,8 @@ fn answering_members(
     own: &NodeSpec,
     config: &ClusterConfig,
 ) -> anyhow::Result<RunningMembers> {
-    // If this node's address differs from its address in the stored membership, this node might be part of a copy of
-    // the cluster. The other stored addresses would then lead to the original cluster, and its nodes must not count as
-    // peers.
+    // If the stored membership has another address for this node, the node might belong to a copy of the cluster. The
+    // other stored addresses then lead to the original's nodes, which must not count as peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member_from_spec(own));
     let others = membership
         .members

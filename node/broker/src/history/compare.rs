@@ -7,8 +7,8 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-/// The value of [`Mark::from`] if the log's fingerprint at an entry has no hash. That happens if the entry was deleted
-/// and the node remembers only its term.
+/// The value of [`Mark::from`] for an entry without a hash: the entry was deleted, and the node remembers only its
+/// term.
 pub(crate) const NO_HASH: u64 = u64::MAX;
 
 /// Compares this node's log with a peer's, using a fingerprint (`Mark`) of each at the same entry. Returns `None` if
@@ -48,11 +48,10 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
     }
 }
 
-/// Returns the log indexes `last`, `last - 1`, `last - 2`, `last - 4` and so on.
+/// Returns the indexes at which to compare two logs: `last`, `last - 1`, `last - 2`, `last - 4` and so on.
 ///
-/// Two logs are normally compared by their running hashes. If those hashes start at different entries, the entries at
-/// these indexes are compared instead. One index would not be enough, because an entry without records can be identical
-/// in two logs that have diverged.
+/// They are needed if the logs' running hashes start at different entries, and so cannot be compared. One index would
+/// not be enough, because even diverged logs can share an identical empty entry.
 pub(crate) fn sample_indexes(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances

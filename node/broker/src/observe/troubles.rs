@@ -1,9 +1,9 @@
 //! Finds the groups and NATS consumers that need an operator's attention, for the alerts and the dashboard.
 //!
-//! There can be 100,000 groups, and the metrics can name only a few. So the node checks all groups periodically, in
-//! *rounds*, and remembers when each problem (*trouble*) began. The metrics name the groups that have had a problem for
-//! longest. An alert fires only once a problem has lasted a while, so these groups trigger it first, and no alert is
-//! missed.
+//! The node checks all groups in periodic *rounds*, and remembers when each problem (*trouble*) began.
+//!
+//! The metrics can name only a few of up to 100,000 groups, so they name those with the oldest problems. No alert is
+//! missed, because alerts fire only on problems that have lasted a while.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -85,9 +85,8 @@ struct PreviousSample {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
-    /// The number of successful attempts, or `None` if the queue has no sleeping jobs. It shows whether a queue with
-    /// sleeping jobs makes progress. The age of the oldest unfinished job cannot show that, because a job can sleep for
-    /// days.
+    /// The number of successful attempts, or `None` if the queue has no sleeping jobs. Progress is judged by this
+    /// number, because a job that sleeps for days makes the age of the oldest job meaningless.
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,

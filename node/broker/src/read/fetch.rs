@@ -57,8 +57,8 @@ const OTHER_READER_TIMEOUT: Duration = Duration::from_millis(3);
 pub enum FetchError {
     /// The first requested record is before the topic's start, or the topic was recreated with offsets from 1.
     ///
-    /// In a single topic, the offsets `start` to `end` can still be read. For a topic pattern, `start` and `end` are
-    /// Lamport times, and only the records after `start` can still be read.
+    /// For a single topic, the offsets `start` to `end` can still be read. For a topic pattern, both are Lamport times,
+    /// and the readable records begin after `start`.
     #[error("these records are deleted; {start} to {end} can be read")]
     OutOfRange { start: u64, end: u64 },
     /// The node does not have all of its records yet. See [`State::is_readable`].
@@ -147,9 +147,10 @@ impl Replica {
         })
     }
 
-    /// Reads the records of `selection`, up to about `max_bytes`. Returns `(records, unread rest of the selection)`.
-    /// Stops early if a selected record has meanwhile been deleted and removed from the log. The caller must then make
-    /// a new selection.
+    /// Reads up to about `max_bytes` of the records in `selection`. Returns the records and the unread rest of the
+    /// selection.
+    ///
+    /// Stops early at a record that was removed from the log meanwhile. The caller must then select again.
     pub(crate) async fn read_selected(
         &self,
         topic: &str,

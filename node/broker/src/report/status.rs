@@ -229,9 +229,8 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Show this warning on followers too, because the leader might not know that the backup is missing. Nodes learn
-        // that when they join the cluster, and the leader may have joined with an older release that did not support
-        // it.
+        // Warn on followers too, because the leader might not know that the backup is missing. A node learns this only
+        // when it joins the cluster, and not if it ran an older release then.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),

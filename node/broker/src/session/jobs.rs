@@ -55,9 +55,8 @@ impl Session {
             let replica = self.strong_replica().await?;
             // Skip the commit if the declaration changes no setting.
             //
-            // One exception: the queue remembers the last declaration from application code, because it affects later
-            // ones. So if this declaration differs from the remembered one (`has_news`), commit it anyway, provided
-            // that the user may manage the queue.
+            // The exception is a declaration that differs from the application's previous one (`has_news`). It affects
+            // later declarations, so commit it if the user may manage the queue.
             if let Some((queue, has_news)) = replica.matching_declared_queue(name, &changes, by)
                 && !(has_news && self.authorize_group_request(&key, true).await.is_ok())
             {

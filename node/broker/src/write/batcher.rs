@@ -78,8 +78,8 @@ impl SubmissionQueues {
 }
 
 impl Batcher {
-    /// Adds `submission` to the batch. On a full disk, refuses the submission unless its records are allowed to use the
-    /// reserve and fit into it.
+    /// Adds `submission` to the batch. On a full disk, refuses it unless its records are allowed to use the reserved
+    /// disk space, and fit there.
     fn admit(
         &self,
         batch: &mut PendingBatch,

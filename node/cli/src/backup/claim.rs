@@ -29,8 +29,7 @@ use crate::output::warn;
 /// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
 const BUCKET_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const FOLDER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// In a bucket, a writer counts as stopped if the head file has not changed for this many seconds. Writers of older
-/// releases send heartbeats to a bucket at the interval for folders.
+/// A writer to a bucket counts as stopped if the backup's head file has not changed for this many seconds.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
 /// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written

@@ -1,9 +1,9 @@
-//! Checks that the backup store still has all files needed to restore the newest state. Also renews this process's
-//! exclusive right to write to the store.
+//! Renews this process's exclusive right to write to the backup store, and checks that no needed file has gone missing,
+//! by mistake or through a bucket's expiry rule. The needed files are the newest full backup and the increments after
+//! it.
 //!
-//! Files can be deleted by a bucket's expiry rule or by mistake. So each renewal also checks the names and sizes in one
-//! page of the store's listing. The needed files are the newest full backup and the increments after it. Every other
-//! check takes the first page, because the oldest files expire first.
+//! Each renewal checks the names and sizes on one page of the store's listing. Every second time, that is the first
+//! page, because the oldest files expire first.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Cursor {
     next: usize,
-    /// How far the check of the files has got. Every other check returns to the first page of files, and the next one
-    /// resumes here.
+    /// How far the check of the files has got. Checks alternate between the first page of files and the page that
+    /// starts here.
     reached: usize,
 }
 

@@ -41,9 +41,8 @@ const POLL: Duration = Duration::from_millis(20);
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
-/// Returns the parent's process id and, under `npx`, the grandparent's id as a `PPid:` line. The caller watches both to
-/// notice that the program that started it has exited. Under `npx` the parent is a shell that outlives `npx`, so only
-/// the grandparent's id changes.
+/// Returns the ids that change when the program that started this one exits: the parent's process id and, under `npx`,
+/// the grandparent's as a `PPid:` line. The latter is needed because the parent is then a shell that outlives `npx`.
 fn parent_ids() -> (u32, Option<String>) {
     let next = || {
         let status = fs::read_to_string(format!("/proc/{}/status", parent_id())).ok()?;
@@ -54,8 +53,8 @@ fn parent_ids() -> (u32, Option<String>) {
     (parent_id(), is_below_npx.then(next).flatten())
 }
 
-/// Starts the keeper, a second process that runs the cluster. Tells it to stop when a signal arrives or this command's
-/// parent process exits.
+/// Starts the *keeper*, a second process that runs the cluster. Stops it on a signal, or when this command's parent
+/// process exits.
 pub(super) async fn run() -> anyhow::Result<ExitCode> {
     let (parents, mut end) = (
         parent_ids(),
@@ -128,8 +127,8 @@ pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Re
         }
     });
     let served = served.await.unwrap_or(Ok(()));
-    // Kill the nodes, because an orderly stop would take a second. `kill_nodes` misses a node that has not locked its
-    // folder yet. The gateway stops that node instead.
+    // Kill the nodes, because an orderly stop would take a second. A node that has not locked its folder yet is missed
+    // here, but the gateway stops it.
     kill_nodes(&folder).await;
     let ended = child.wait().await;
     discard(&folder).await;

@@ -147,8 +147,8 @@ impl Publish {
 
     /// Turns a job into a plain message, for a cluster below log format 5.
     ///
-    /// Adds the headers that a node in format 5 would add. A resent job then has the same content as before, even if
-    /// the cluster has switched to format 5 in between.
+    /// Adds the headers that a node would add in format 5. So if the cluster switches to format 5 before the job is
+    /// resent, both copies have the same content.
     pub(crate) fn make_plain(&mut self) {
         let Some(job) = self.job.take() else { return };
         self.headers

@@ -48,7 +48,7 @@ const ROUNDS_PER_FAILURE: u64 = 20;
 /// Run a private cluster under churn, and fail if its memory, descriptors or disk keep growing
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SoakOptions {
-    /// The length of the run. Memory and disk are judged from 30 minutes on
+    /// The length of the run. Memory and disk are checked only in runs of at least 30 minutes
     #[arg(long, default_value_t = 60.0, value_parser = minutes)]
     minutes: f64,
     /// The file for all samples

@@ -39,8 +39,8 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Opti
 /// Makes the kernel drop every incoming packet for `stream`. To the peer, this looks as if the machine had vanished.
 #[cfg(target_os = "linux")]
 pub fn drop_packets(stream: &std::net::TcpStream) {
-    // Require a TTL of 255, because the kernel drops packets with a lower TTL than the socket's minimum. The
-    // alternative, a socket filter, would need root on newer kernels.
+    // Make the kernel drop incoming packets, by requiring a TTL of 255. A socket filter could do the same, but needs
+    // root on newer kernels.
     set_min_ttl(stream, 255);
 }
 

@@ -5,10 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The length of a bucket in milliseconds and the number of buckets, for ten minutes, an hour and a day.
+/// `(bucket length in milliseconds, number of buckets)` for each series of statistics: ten minutes, an hour and a day.
 pub const FIGURE_SERIES: [(u64, u64); 3] = [(10_000, 60), (120_000, 30), (1_800_000, 48)];
-/// A queue keeps a separate row of figures for each of up to this many job names, as long as the cluster has fewer than
-/// `MAX_NAMES` rows in total. All further job names of the queue share one row.
+/// Maximum number of job names that get their own row in a queue's statistics. Further names share one row. New names
+/// also go to that row once the cluster has `MAX_NAMES` rows in total.
 pub const MAX_NAMES_OF_QUEUE: usize = 64;
 pub const MAX_NAMES: usize = 256;
 /// Maximum number of rows of job statistics in the cluster. At this limit, additional queues get no statistics.
@@ -22,7 +22,7 @@ pub const MAX_VERSION_MARKS: usize = 24;
 #[non_exhaustive]
 pub struct Figures {
     pub at_ms: i64,
-    /// Whether the node could not confirm that it is current, for example without a majority.
+    /// Whether the node could not confirm that its data is up to date, for example because it reaches no majority.
     pub stale: bool,
     /// Whether the cluster has reached its limit of 320 rows, so that busy queues may be missing.
     pub full: bool,
@@ -69,7 +69,8 @@ pub struct Bucket {
     pub failed: u64,
     /// For the attempts that have begun: the time since their job was due.
     pub waited: Durations,
-    /// For the attempts that have ended with a result, an error, a sleep or a timeout: the time since their delivery.
+    /// The durations of the attempts that ended with a result, an error, a sleep or a timeout, counted from their
+    /// delivery.
     pub ran: Durations,
 }
 

@@ -19,8 +19,10 @@ pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
 pub const MAX_CHILDREN: u64 = 1_000_000;
 /// A job has at most this many levels of children below it.
 pub const MAX_LEVELS: u8 = 8;
-/// Maximum number of sleeping jobs in the whole cluster. `MAX_OPEN_STEPS` and `MAX_OPEN_CHILDREN` are also
-/// cluster-wide, and count only the steps and children of jobs that are unfinished or dead.
+/// Maximum number of sleeping jobs in the whole cluster.
+///
+/// The limits `MAX_OPEN_STEPS` and `MAX_OPEN_CHILDREN` are cluster-wide too. They count only what belongs to unfinished
+/// or dead jobs.
 pub const MAX_SLEEPERS: u64 = 2_000_000;
 pub const MAX_OPEN_STEPS: u64 = 20_000_000;
 pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
@@ -142,16 +144,16 @@ pub struct ChildJob {
 pub struct ChildPage {
     pub counts: ChildCounts,
     pub children: Vec<ChildJob>,
-    /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
+    /// The value of `from` for the next page, if there could be more children. Even an empty page can have a `next`.
     pub next: Option<u64>,
-    /// Whether an earlier retry of the parent job has yet to be applied to these children. If so, and the parent fails
-    /// with an error that names this set of children, the cluster runs the failed children again instead of making the
-    /// parent dead.
+    /// Whether these children are still owed a retry, because their parent was retried. If they now make the parent
+    /// fail, the cluster reruns the failed children, and the parent does not become dead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry_due: bool,
 }
 
-/// The parent of a child job, and the child's position in the parent's join.
+/// The parent of a child job. `join` names the parent's step that waits for the child, and `position` is the child's
+/// place among that step's children.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -188,7 +190,7 @@ pub enum Stepped {
     Stored,
     /// The step already had an outcome, so nothing was stored. The handler continues with the stored outcome.
     Known,
-    /// The job is now asleep, and its receipt has expired. The worker must end the handler, and must send no further
+    /// The job is now asleep, and this delivery is over. The worker must end the handler, and must send no further
     /// answer for the job.
     Sleeping,
     /// The progress was not stored, because the previous report is less than a second old.

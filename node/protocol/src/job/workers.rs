@@ -13,7 +13,7 @@ pub const MAX_LISTED_RUNNING: usize = 2_000;
 #[non_exhaustive]
 pub struct WorkerList {
     pub at_ms: i64,
-    /// Whether the node could not confirm that it is current, for example without a majority.
+    /// Whether the node could not confirm that its data is up to date, for example because it reaches no majority.
     pub stale: bool,
     /// Sorted by name.
     pub workers: Vec<ListedWorker>,

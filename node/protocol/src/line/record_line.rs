@@ -45,8 +45,8 @@ pub struct RecordView<'a> {
     pub binary_safe: bool,
 }
 
-/// The extra fields of a delivered job: the receipt, the acknowledgement timeout, the backoff, and two flags. The first
-/// flag marks the job's last attempt. The second says that the job possibly has stored steps.
+/// The extra fields of a delivered job: `(receipt, acknowledgement timeout, backoff, [is the last attempt, might have
+/// stored steps])`.
 type JobDelivery<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
 
 impl RecordView<'_> {
@@ -159,8 +159,8 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // Send the original NATS header block only if it has headers that the record's own list lacks, judged by their
-        // counts. Do not count the `dead-` headers: a dead letter adds them to its list but not to the block.
+        // Send the original NATS header block only if it has more headers than `self.headers`. Ignore `dead-` headers
+        // on both sides, because a dead letter adds them only to `self.headers`.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));
@@ -327,8 +327,8 @@ pub struct RecordLine {
     /// The message in base64. Only present if the message is not UTF-8, or has more than 1 MiB and many control characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
-    /// The message as text. Replacement characters stand for bytes that are not UTF-8. Empty for a message of more than
-    /// 1 MiB that has `data`.
+    /// The message as text, with replacement characters for bytes that are not UTF-8. Empty if the message is larger
+    /// than 1 MiB and is given in `data`.
     pub text: String,
 }
 

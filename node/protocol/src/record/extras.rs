@@ -156,8 +156,8 @@ impl Extras {
         }
     }
 
-    /// Returns whether the record might have to wait for its offset after it is stored. A delayed record waits until it
-    /// is due, and a job with a unique name waits until that name is free.
+    /// Returns whether the record might get its offset only some time after it is stored. A delayed record gets it when
+    /// due, and a job with a unique name when that name is free.
     pub fn may_wait(&self) -> bool {
         self.delay.is_some()
             || (self.releases.is_none() && self.terms().is_some_and(|terms| terms.unique.is_some()))

@@ -22,8 +22,8 @@ def is_id_taken(error: WiberError) -> bool:
 
 
 def lacks_room(error: WiberError) -> bool:
-    """Returns whether the next job would fail with the same error, as with a full disk or a missing permission. If
-    so, the worker waits.
+    """Returns whether the error would also hit the next job, like a full disk or a missing permission. The worker
+    then waits.
     """
     if isinstance(error, Unavailable):
         return FULL_DISK in str(error)
@@ -33,8 +33,8 @@ def lacks_room(error: WiberError) -> bool:
 def is_hopeless(error: WiberError) -> bool:
     """Returns whether a retry cannot succeed.
 
-    `OutcomeUnknown` counts as hopeless too. Requests that complete a job or store a step are safe to repeat, so
-    they raise that error only once a message id has expired.
+    That includes `OutcomeUnknown`. The requests concerned are safe to repeat, so they raise it only when a
+    message id has expired.
     """
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
 

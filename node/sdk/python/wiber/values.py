@@ -77,8 +77,8 @@ def _dump_float(value: Any) -> float:
 
 
 def _dump_timedelta(value: Any) -> Any:
-    # A float of seconds loses microseconds above about 270 years. So for a very long duration, `doubt` makes the
-    # library check that the value survives encoding.
+    # A duration above about 270 years loses its microseconds as a float of seconds. For very long durations, `doubt`
+    # therefore requests a check that the value survives encoding.
     doubt(type(expect(value, timedelta)) is not timedelta or abs(value.days) > 50_000)
     return value.total_seconds()
 

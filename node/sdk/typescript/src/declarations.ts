@@ -38,11 +38,10 @@ export class Declarations {
   }
 
   /**
-   * Declares a queue. Returns `undefined` if the queue is already declared and there is nothing to wait for.
+   * Declares a queue. Returns `undefined` if it is already declared and there is nothing to wait for.
    *
-   * With `trustMs`, also checks that the queue still exists if the last check is at least `trustMs` old. `PUBLISH`
-   * needs this check: if the queue was deleted, `PUBLISH` would create a plain topic, which never deletes done
-   * jobs.
+   * With `trustMs`, also checks that the queue still exists, unless it was checked within that time. Otherwise
+   * `PUBLISH` could recreate a deleted queue as a plain topic, which never deletes done jobs.
    */
   ensure(declaration: string, trustMs?: number, until?: Latch): Promise<void> | undefined {
     const known = this.#known.get(declaration);
@@ -68,9 +67,8 @@ export class Declarations {
   }
 
   /**
-   * Returns the declaration to use for a read-only request. Normally that is a variant of `declaration` that
-   * creates a missing queue but changes no settings. If `declaration` itself has already been sent, returns it
-   * unchanged, so that nothing more is sent.
+   * Returns the declaration for a read-only request: a variant of `declaration` that creates a missing queue but
+   * changes no settings. If `declaration` was already sent, returns it unchanged, so that nothing more is sent.
    */
   forReader(declaration: string): string {
     return this.has(declaration) ? declaration : declaration.trimEnd() + READER;

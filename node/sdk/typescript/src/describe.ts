@@ -6,8 +6,8 @@
 import { inspect, types } from "./builtins.js";
 
 /**
- * A long error text is cut to this many characters from its start and this many from its end, so that it fits in a
- * protocol line. The node shortens the text further.
+ * A long error text keeps only this many characters at each end, so that it fits in a protocol line. The node
+ * shortens it further.
  */
 export const ERROR_HALF_CHARS = 32_768;
 /** The maximum number of errors to describe. Further causes are left out. */

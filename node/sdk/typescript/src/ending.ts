@@ -34,8 +34,8 @@ export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | s
 }
 
 /**
- * Returns the command that finishes the job. `count` is the number of messages in the same commit, which the caller
- * must append.
+ * Returns the command that finishes the job. The caller must append `count` messages, which are committed together
+ * with it.
  */
 export function finishCommand(
   { receipt, topic }: Fields,

@@ -15,8 +15,8 @@ async function recordOf(cluster: Asker, { topic, id, offset }: Fields): Promise<
 }
 
 /**
- * Returns whether other jobs could be waiting for this job, because it has a unique name, or has a key in a queue
- * that is ordered by key. Reporting this job's outcome would let such a job start.
+ * Returns whether other jobs could be waiting for this job to end. That is possible if it has a unique name, or if
+ * it has a key and its queue is ordered by key.
  */
 export async function excludesOthers(cluster: Asker, job: Fields): Promise<boolean> {
   try {

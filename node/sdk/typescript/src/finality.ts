@@ -1,6 +1,6 @@
 /**
- * Marks errors as final, which means that the job is not retried. An error is final if a retry would be useless, or
- * if a retry would run the function of one of the job's steps a second time.
+ * Marks errors as final, so that the job is not retried. An error is final if a retry would be useless, or would
+ * run one of the job's steps a second time.
  */
 
 import { types } from "./builtins.js";
@@ -54,9 +54,10 @@ export function final<T extends Error>(error: T, join?: string): T {
 }
 
 /**
- * Classifies a handler's error. `isFinal` is true if the job must fail for good, without further attempts. If the
- * error comes from a child job, `join` names the step that waited for that child, so that a retry can rerun the
- * step's failed children.
+ * Classifies a handler's error. `isFinal` is true if the job gets no further attempts.
+ *
+ * If the error comes from a child job, `join` is the name of the step that waited for the child. A retry uses it to
+ * rerun the failed children.
  */
 export function finalityOf(error: unknown): { isFinal: boolean; join: string | undefined } {
   const causes = [...causesOf(error)];

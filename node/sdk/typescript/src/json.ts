@@ -84,8 +84,8 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
 }
 
 /**
- * @internal Returns the first class or property of `sent` that is missing from `arrived`, the value that the
- * handler receives. Other differences are ignored, because they are intended conversions by a schema.
+ * @internal Compares the value that was `sent` with the value that `arrived` at the handler. Returns the first
+ * class or property that was lost. Ignores other differences, because a schema makes those on purpose.
  */
 export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | undefined {
   if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;

@@ -50,8 +50,8 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             u8::from(status.storage.filling.is_some()),
         );
     }
-    // Report ended jobs in separate metrics, not in `wiber_limit_used`. An alert fires on `wiber_limit_used`. For ended
-    // jobs that would be a false alarm, because it is normal to reach their limit.
+    // Keep ended jobs out of `wiber_limit_used`, which triggers an alert. Reaching their limit is normal, so they get
+    // separate metrics.
     if let Some(ended) = status.ended_jobs {
         let help = "The ended jobs and results that the cluster keeps.";
         page.write_single_metric(Kind::Gauge, "wiber_ended_jobs", help, ended.used);

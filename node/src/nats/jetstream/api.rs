@@ -32,7 +32,7 @@ use crate::nats::VERSION;
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum number of attempts for a change that conflicts with other clients' changes of the same stream or consumer.
 const MAX_CHANGE_ATTEMPTS: usize = 8;
-/// The sizes of a page of names and of a page of full descriptions.
+/// How many items a page of a listing holds, if it lists names or full descriptions.
 const NAMES_PER_PAGE: usize = 1_024;
 const INFOS_PER_PAGE: usize = 256;
 
@@ -48,8 +48,8 @@ pub(super) struct ApiCall {
     /// Whether the client asks for a higher API level than Wiber has.
     pub needs_newer: bool,
     memory: Option<OwnedSemaphorePermit>,
-    /// Signals the end of this call: the sender is dropped with the call, which wakes the messages that wait for it.
-    /// See [`Self::watch_routing`].
+    /// Dropped together with the call, which wakes the messages that wait for the call to end. See
+    /// [`Self::watch_routing`].
     routing: Option<oneshot::Sender<()>>,
 }
 
@@ -103,9 +103,8 @@ impl ApiCall {
         Some(answered)
     }
 
-    /// Starts or refuses the call if it is a pull (a request for a consumer's next messages). Returns false, and does
-    /// nothing, if the call is not a pull, if this node does not know the consumer, or if the pull cannot be decided at
-    /// this `stage`.
+    /// Starts or refuses the call if it is a pull (a request for a consumer's next messages). Returns whether it did
+    /// either. It does neither if this node does not know the consumer, or cannot decide yet at this `stage`.
     pub(super) fn try_handle_pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
@@ -128,10 +127,9 @@ impl ApiCall {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // A `no_wait` pull that ends empty tells the client that there are no more messages. That answer is
-            // reliable only once this node has caught up with the leader, so such a pull must wait until then. It can
-            // start earlier if the consumer has unread messages: committing their delivery proves that the node has
-            // caught up.
+            // A `no_wait` pull must wait until this node has caught up with the leader. Otherwise it could wrongly
+            // report that there are no more messages. If the consumer has unread messages, the pull can start earlier,
+            // because committing their delivery makes the node catch up.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
@@ -332,8 +330,8 @@ fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> 
     }
 }
 
-/// Returns one page of a listing, with the items in the JSON field `key`. The items are the names, or with `is_full`
-/// the results of `describe`.
+/// Returns one page of a listing, with the items in the JSON field `key`. With `is_full`, each item is the result of
+/// `describe`. Otherwise it is just a name.
 async fn page<'a, F: Future<Output = ApiResult>>(
     key: &str,
     names: &'a [Arc<str>],

@@ -35,8 +35,8 @@ struct FoundRecords {
     pieces: Vec<Piece>,
 }
 
-/// A part of a log entry that can be read separately. It is a run of consecutive records that begins and ends with an
-/// accepted record of one topic. Other records can lie in between.
+/// A run of consecutive records in a log entry that can be read on its own. Its first and last records are accepted
+/// records of the same topic. Those in between need not be.
 #[derive(Clone, Default)]
 pub struct Piece {
     /// The piece's byte range within the entry's payload.

@@ -14,8 +14,8 @@ use crate::{
 /// with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FormatRules {
-    /// Log format 2, in which this code runs only NATS consumers, and no groups. A consumer that is not replicated
-    /// keeps these rules even in a newer format.
+    /// The rules of log format 2, which cover NATS consumers but not groups. Unreplicated consumers follow them in
+    /// newer formats too.
     #[default]
     Format2,
     Format3,
@@ -60,14 +60,14 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether a group member that has asked for no more jobs (is draining) never gets one, even if a job assigned to
-    /// it is returned before it was sent.
+    /// Whether a worker that has asked for no more jobs (is *draining*) really gets none, even if one of its jobs is
+    /// returned unsent.
     pub(crate) fn has_permanent_drain(self) -> bool {
         self >= Self::Format4
     }
 
-    /// Whether the dead letters left by a deleted consumer or topic are ignored. If so, a new consumer does not inherit
-    /// the letters of a deleted one with the same name, and the letters of a deleted topic are not retried.
+    /// Whether the dead letters of a deleted consumer or topic are ignored. If so, a new consumer of the same name does
+    /// not inherit them, and those of a deleted topic are not retried.
     pub(crate) fn ignores_stale_dead_letters(self) -> bool {
         self >= Self::Format4
     }
@@ -83,11 +83,11 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether a job that has crashed workers (an *isolated* job) gets its own timer when it loses its worker. At the
-    /// job's deadline, the timer stops counting it as running.
+    /// Whether a timer frees the place of an *isolated* job (one that has crashed workers) after it loses its worker.
+    /// The job then stops counting as running at its deadline.
     ///
-    /// Before log format 5 there is no such timer. If another isolated job is due earlier, the job can then count
-    /// against `max_running` for ever.
+    /// Before log format 5 there is no such timer, so the job can count against `max_running` for ever if another
+    /// isolated job is due earlier.
     pub(crate) fn times_out_isolated_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -104,9 +104,9 @@ impl FormatRules {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether new settings for the lane (sub-queue) `a` also apply at once to a leftover lane `a.b`. A lane is left
-    /// over when the setting `lanes` is lowered, for example from 2 to 1. Before log format 5, `a.b` gets the new
-    /// settings only when a node restarts.
+    /// Whether new settings for the lane (sub-queue) `a` apply at once to a leftover lane such as `a.b`. Such lanes
+    /// remain after the setting `lanes` is lowered from 2 to 1, for example. Before log format 5, they get the new
+    /// settings only at a restart.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
@@ -117,12 +117,13 @@ impl FormatRules {
         self >= Self::Format5
     }
 
-    /// Whether the state keeps a card for each job of a queue. A card holds the job's id, attempts and outcome.
+    /// Whether the state stores each queue job's id, attempts and outcome (the job's *card*).
     pub(crate) fn keeps_cards(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a drained member gets jobs again if it rejoins with the same token.
+    /// Whether a worker that has asked for no more jobs (is *drained*) gets jobs again if it rejoins with the same
+    /// token.
     pub(crate) fn resumes_members(self) -> bool {
         self >= Self::Format5
     }
@@ -145,9 +146,9 @@ impl FormatRules {
         self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
     }
 
-    /// Whether a worker can still answer a job whose attempt count has gone back to 0. That happens to a dead job that
-    /// is retried, if its first new attempt is not counted because of a full disk. Without this rule, the job looks
-    /// undelivered, and the answer is refused.
+    /// Whether a worker's answer is accepted for a delivered job whose attempt count is 0. This occurs if a dead job is
+    /// retried, and a full disk keeps the new attempt from being counted. Without this rule, the job would look
+    /// undelivered.
     pub(crate) fn keeps_uncounted_attempt_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }

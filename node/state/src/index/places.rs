@@ -57,8 +57,8 @@ impl Index {
         }
     }
 
-    /// Finds the first record after the Lamport time `lamport`. Returns the index of its log entry, or the sealed
-    /// segments that the caller must search. If there is no such record yet, the result is the last entry.
+    /// Finds the log entry with the first record after the Lamport time `lamport`, or the last entry if there is no
+    /// such record yet. If the entry could be in a sealed segment, returns the segments for the caller to search.
     pub fn entry_after(&self, lamport: u64) -> EntryLookup {
         if let Some(index) = self.growing.entry_after(lamport) {
             return EntryLookup::Here(index);

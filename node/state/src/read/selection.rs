@@ -132,9 +132,8 @@ impl Selection {
         needed.extend(positions.next());
         while let Some(position) = positions.next() {
             let first = position.base_offset;
-            // Each position stands for one log entry, whose records end where those of the next position begin. For the
-            // last position the end is unknown, so assume one record. If that guess drops a needed entry, nothing is
-            // lost: the next lookup starts at that entry.
+            // Each position is one log entry, whose records end where the next position begins. For the last one,
+            // assume a single record. A wrong guess loses nothing, because the next lookup starts at that entry.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
             if self

@@ -22,8 +22,8 @@ use crate::{
     now::Now,
 };
 
-/// How much downtime the replicated state may be unaware of. Above this limit, the leader writes the current cluster
-/// time to the log. When the state applies that entry, it adds the missing downtime to its total.
+/// The leader writes the current cluster time to the log if the replicated state has missed more than this much
+/// downtime. Applying that entry adds the missing downtime.
 const MAX_UNCOUNTED_DOWNTIME_MS: i64 = 50;
 /// If the reported cluster time is more than this much earlier than the state expects, the state concludes that the
 /// clock was set back.
@@ -74,8 +74,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Lowers `lead_ms` if cluster time was set back. Only the leader's `tick`, a record that reports the current time,
-    /// can show that. Any other record can have an old timestamp just because it waited a long time for its commit.
+    /// Corrects `lead_ms` if the leader's time report `tick` shows that cluster time was set back. Other records cannot
+    /// show this: their timestamps can be old just because their commit was slow.
     pub(crate) fn apply_tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = record_lead_bounds_ms(tick, clock_ms);
         if self
@@ -88,8 +88,8 @@ impl ClusterTime {
 
     /// Returns the cluster's total downtime before `record` arrived.
     ///
-    /// The stored total includes the latest outage only once the current term has a record from a node with a
-    /// synchronised clock. Until then, the outage is estimated from the timestamp of `record`.
+    /// The stored total lacks the latest outage until a node with a synchronised clock has written a record in this
+    /// term. Meanwhile, that outage is estimated from the timestamp of `record`.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
         let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
         let unknown_ms = known_ms.map(|ms| {
@@ -161,12 +161,9 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // Downtime shows as growth of the lead (cluster time minus the replicated clock). Count none in the two
-            // remaining cases:
-            //
-            // - There is no earlier lead to compare with.
-            // - The earlier lead came from an unsynchronised clock in this same term. A change then shows that clock's
-            //   error, not an outage.
+            // Downtime cannot be measured here. Either there is no earlier `lead_ms` to compare with, or it came from
+            // an unsynchronised clock in this same term. A difference would then show that clock's error, not an
+            // outage.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);

@@ -38,11 +38,11 @@ pub(crate) struct DeletionCounts {
     purged_below: u64,
     /// Whether the last record that was deleted from the middle of the topic counts as cancelled rather than lost.
     is_gap_cancelled: bool,
-    /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
-    /// deleted records.
+    /// The records whose jobs have ended, as ranges that map the first offset to the last. Used only with `retention:
+    /// done`. A range can include deleted records.
     ended: PagedMap<u64, u64>,
-    /// The offset where the search for done records to delete continues. The cursor skips an ended record if another
-    /// consumer still needs it. The skipped record is deleted when its last consumer is done with it.
+    /// The offset at which the deletion of finished jobs continues. It moves past a record that another consumer still
+    /// needs. That record is deleted once its last consumer is done with it.
     cursor: u64,
     /// A lower bound for when the job at `cursor` ended, by the replicated clock. A job's record is deleted
     /// `keep_done_ms` after the job ended, so there is normally nothing to delete before `next_ms + keep_done_ms`.
@@ -275,7 +275,7 @@ impl Topic {
         ends.next_ms = Some(ends.next_ms.unwrap_or(stored_ms).min(stored_ms));
     }
 
-    /// Waives `keep_done_ms` for all records stored so far, so that each can be deleted as soon as it is ended.
+    /// Lets all records stored so far be deleted as soon as their jobs end, without waiting for `keep_done_ms`.
     pub(crate) fn waive_keep_done(&mut self) {
         self.deletion_counts_mut().hurry_below = self.high_watermark + 1;
     }
@@ -288,8 +288,10 @@ impl Topic {
         }
     }
 
-    /// Finds the next ended record, starting at `from` or at the cursor, whichever is higher. Returns `(offset, true)`
-    /// for a stored record. If the next ended range has no records left, returns `(last offset of the range, false)`.
+    /// Finds the next record whose job has ended. The search starts at `from`, but not before the deletion cursor.
+    ///
+    /// Returns `(offset, true)` if the record is still stored. If the next range of ended jobs is already deleted,
+    /// returns `(last offset of that range, false)`.
     pub(crate) fn next_ended(&self, from: u64) -> Option<(u64, bool)> {
         let ends = self.deletion_counts()?;
         let from = from.max(ends.cursor);
@@ -304,8 +306,8 @@ impl Topic {
         Some((stored.unwrap_or(last), stored.is_some()))
     }
 
-    /// Moves the cursor that deletes ended records to the next such record at or after `from`. `ended_ms` is when that
-    /// record's job ended, or 0 if unknown.
+    /// Moves the deletion cursor to the next record whose job has ended, at or after `from`. `ended_ms` is when that
+    /// job ended, or 0 if unknown.
     pub(crate) fn move_cursor(&mut self, from: u64, lead_ms: u64, ended_ms: u64) {
         let next = self.next_ended(from);
         let next_ms = next.map(|(offset, is_stored)| {
@@ -319,11 +321,10 @@ impl Topic {
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
-    /// Deletes an ended record. If that was the last stored record in its range of ended offsets, also drops the range.
+    /// Deletes the record of an ended job, and drops its range of ended offsets if no record is left there.
     ///
-    /// Some records cannot be deleted until they are the topic's oldest, and stay marked as ended until then. These are
-    /// the records without a key that were stored before the topic got `retention: done`: they have no row in the
-    /// topic's table.
+    /// A keyless record from before the topic got `retention: done` has no row in the topic's table. It can only be
+    /// deleted once it is the topic's oldest, and stays marked as ended until then.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
             return self.mark_ended(offset);
@@ -335,21 +336,19 @@ impl Topic {
         }
     }
 
-    /// Returns the offset of the oldest record, but only if the topic has `retention: done` and `spans` is not empty.
-    /// Unlike rows of the topic's table, records in `spans` can only be deleted oldest first.
+    /// Returns the offset of the oldest record if the topic has `retention: done` and has records in `spans`. Those can
+    /// only be deleted oldest first.
     pub(crate) fn oldest_of_spans(&self) -> Option<u64> {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// Rewinds the cursor that deletes ended records, if such a record has just become the topic's oldest. Records in
-    /// `spans` can only be deleted oldest first, so the cursor may have had to skip this one. `before` is the previous
-    /// oldest offset.
+    /// Rewinds the deletion cursor if the record of an ended job has just become the oldest in `spans`. Those records
+    /// can only be deleted oldest first, so the cursor might have skipped it. `before` is the previous oldest offset.
     pub(crate) fn recheck_new_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            // Rewinding needs the offset between cluster time and the replicated clock (`lead_ms`), which is unknown
-            // here. Pass the maximum, so that the record looks as old as possible and is checked too early rather than
-            // too late.
+            // `lead_ms`, how far cluster time is ahead of the replicated clock, is unknown here. Pass the maximum, so
+            // that the record is checked too early rather than too late.
             self.rewind_done_cursor(oldest, u64::MAX);
         }
     }

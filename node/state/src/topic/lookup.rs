@@ -1,8 +1,10 @@
 //! Finds the log entry that contains a given record of a topic. The index does not list single records, so a reader
-//! decodes the whole log entry.
+//! decodes the whole entry.
 //!
-//! For the growing index segment, a topic has a [`Run`] for each log entry. For each sealed segment, it has one
-//! [`SegmentRange`]. For records that cleaning has copied, it has one [`CopiedRun`] for each chunk.
+//! A topic locates its records with:
+//! - a [`Run`] per log entry, in the index segment that is still being written;
+//! - a [`SegmentRange`] per older, sealed segment;
+//! - a [`CopiedRun`] per chunk of records that log cleaning has copied.
 
 use super::{Topic, push_tightly};
 use crate::{
@@ -20,15 +22,15 @@ pub struct SegmentRange {
     pub runs: RunRange,
 }
 
-/// A range of the topic's offsets whose records log cleaning has copied into one chunk. The range starts after the
-/// previous range's `last_offset`.
+/// A range of offsets whose records log cleaning has copied into one chunk. It starts after the previous range's
+/// `last_offset`.
 ///
-/// It is only needed for records that have no row in the topic's table. A row already says where its record is.
+/// Records with a row in the topic's table do not need it, because the row says where they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
-    /// The index of a log entry that the chunk replaces. (A chunk holds the records that log cleaning has copied out of
-    /// old entries.) This index finds the chunk, even after cleaning has copied it again.
+    /// Identifies the chunk that log cleaning has copied the records into: the index of one old log entry that the
+    /// chunk replaces. It stays valid even if the chunk is copied again.
     pub log_index: u64,
 }
 
@@ -63,8 +65,8 @@ impl Topic {
         segment_range.or_else(run).unwrap_or(self.high_watermark + 1)
     }
 
-    /// Searches the growing segment for the topic's first record in the log entry `log_index` or later, and returns its
-    /// offset. If there is no such record yet, returns the offset that the next record will get.
+    /// Returns the offset of the topic's first record at or after the log entry `log_index`, or the next free offset if
+    /// there is none. Searches only the index segment that is still being written.
     pub(crate) fn first_offset_in_growing(&self, log_index: u64) -> u64 {
         let run = self.growing_runs(log_index).next();
         run.map_or(self.high_watermark + 1, |run| run.base_offset)
@@ -92,8 +94,8 @@ impl Topic {
         runs.get(runs.partition_point(|run| run.last_offset < offset))
     }
 
-    /// Returns the log index to use for looking up the chunk that holds the record at `offset`. The result does not
-    /// guarantee that such a chunk exists. `None` means that the record is certainly not in a chunk.
+    /// Returns the log index under which to look for a copy of the record at `offset`, made by log cleaning. The copy
+    /// might not exist. `None` means that it certainly does not.
     pub(crate) fn chunk_address(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.log_index)
@@ -116,8 +118,7 @@ impl Topic {
         }
     }
 
-    /// Forgets where deleted records were stored, after the log was deleted up to the index `cut`. Drops the
-    /// `segment_ranges` up to that index, and the `copied` ranges that end before the topic's first offset.
+    /// Forgets the locations of deleted records, after the log was deleted up to the index `cut`.
     pub(crate) fn drop_obsolete_locations(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
         self.segment_ranges.shrink_to_fit();
@@ -152,10 +153,10 @@ impl Topic {
         );
     }
 
-    /// Tells log cleaning which parts of the log this topic still needs. Calls `report(location, weight)` for each
-    /// table row and each range of records, from the offset `start` on.
+    /// Tells log cleaning which parts of the log this topic still needs, by calling `report(location, weight)` for its
+    /// records from the offset `start` on.
     ///
-    /// Stops after `limit` rows or `limit` ranges, and then returns the `start` for the next call.
+    /// Stops after `limit` table rows or record ranges, and then returns the `start` for the next call.
     pub(crate) fn report_live_records(
         &self,
         start: u64,

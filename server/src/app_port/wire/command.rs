@@ -76,7 +76,7 @@ impl Command {
 pub(crate) struct Connect {
     #[prost(string, tag = 1)]
     pub token: String,
-    /// The client's saved position in each channel that its token lists in the `channels` claim.
+    /// The client's saved position in each channel that its token names in the field `channels`.
     #[prost(btree_map = "string, message", tag = 3)]
     pub subs: BTreeMap<String, Subscribe>,
 }

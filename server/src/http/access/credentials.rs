@@ -11,9 +11,8 @@ pub(super) struct Cookie {
 }
 
 impl Cookie {
-    /// `port` is the port in the browser's address bar. It becomes part of the cookie's name, because browsers share
-    /// cookies among all ports of a host. The cookies of two gateways on one host then differ in name or in path, so
-    /// they never overwrite each other.
+    /// `port` is the port in the browser's address bar. It goes into the cookie's name, because browsers share cookies
+    /// among all ports of a host. Without it, two gateways on one host could overwrite each other's cookies.
     pub(super) fn new(reach: &ReachOptions, port: Option<u16>) -> Self {
         let scheme = reach
             .public_url
@@ -51,9 +50,11 @@ impl Cookie {
     }
 }
 
-/// Returns the bearer token, the token in a WebSocket's subprotocols, or else the values of the cookie. A browser sends
-/// several values if one gateway's path is nested in another gateway's path. Other `Authorization` schemes are ignored,
-/// because a proxy may use them.
+/// Returns a request's tokens from the first of these places that has any: the bearer token, the WebSocket
+/// subprotocols, the cookie.
+///
+/// The cookie can have several values if one gateway's path is nested in another's. `Authorization` schemes other than
+/// bearer are ignored, because a proxy might use them.
 pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: Option<&Cookie>) -> Vec<&'a str> {
     let authorization = headers
         .get(header::AUTHORIZATION)

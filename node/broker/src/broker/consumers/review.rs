@@ -1,5 +1,7 @@
-//! Starts and ends the consumers' tasks as the log creates and deletes consumers. A *review* is one pass over all
-//! tasks. Also notifies the NATS port when streams change, and when this node gains or loses leadership.
+//! Keeps the consumers' background tasks in step with the log: starts and ends them as consumers are created and
+//! deleted. One pass over all tasks is a *review*.
+//!
+//! Also notifies the NATS port when a stream changes, and when this node gains or loses leadership.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -14,8 +16,8 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The pause between two passes over all consumer tasks is this long for each running task. With more tasks a pass
-/// costs more, so it runs less often.
+/// The pause between two passes over all consumer tasks, per running task. The more a pass costs, the less often it
+/// runs.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// A guard that clears the broker's port and consumers on drop. The port and the consumers hold references back to the

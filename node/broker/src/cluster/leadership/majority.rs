@@ -18,9 +18,8 @@ use crate::{replica::Replica, rpc::names::Names};
 
 /// How many heartbeat intervals a leader waits after its lease has expired, before it reports the loss of the majority.
 const MAJORITY_LOSS_HEARTBEATS: u32 = 2;
-/// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The pause must cover the
-/// leader's lease, an election timeout and the election itself. It also allows for one failed election, started by a
-/// voter whose log is too short.
+/// How long the leader pauses its heartbeats, in maximum election timeouts. The pause must outlast the leader's lease,
+/// an election timeout and two elections. The first election can fail, if the candidate's log is too short.
 const PAUSE_IN_ELECTION_TIMEOUTS: u32 = 4;
 
 /// Which voters have answered this leader within its lease.

@@ -49,9 +49,9 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // End the page at the last log index that was announced to watchers. The state can be further ahead, at an entry
-    // whose conversation changes are not recorded yet, and a page that ended there would skip them. Use the state's
-    // index only if this process has not announced any entry yet.
+    // End the page at the last entry that was announced to watchers. The state may have applied later entries, but
+    // their conversation changes are not recorded yet, so the page would skip them. If nothing was announced yet, use
+    // the state's index.
     let (loaded, announced) = (
         replica.applied_index(),
         *replica.watermarks.watch_applied().borrow(),

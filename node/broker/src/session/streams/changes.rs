@@ -31,9 +31,8 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
-        // Keep a downgrade possible. The client nats.py turns `allow_msg_ttl` on for every key-value bucket, which
-        // would switch the log to a newer format. So while the cluster keeps an older format, allow the setting only
-        // for a bucket that uses delete markers.
+        // Keep a downgrade possible: `allow_msg_ttl` would switch the log to a newer format, and the client nats.py
+        // sets it for every key-value bucket. So keep it only for buckets that use delete markers.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
         }
@@ -62,9 +61,8 @@ impl ManagedStream<'_> {
         let (stream, config) = (&self.0, self.complete_and_check_config(config)?);
         let (old, revision) = stream.config()?;
         stream.require_manage(None)?;
-        // An update needs the right to read all of the stream's subjects. Otherwise a user could reduce the stream's
-        // subjects to those that the user is allowed to read. The user would then pass the check for the whole stream,
-        // and could read all stored messages.
+        // An update needs the right to read all of the stream's current subjects. Otherwise a user could remove the
+        // forbidden subjects from the stream, and then read all its stored messages, including the forbidden ones.
         let read = SubjectUse::read(stream.name, None);
         stream
             .session

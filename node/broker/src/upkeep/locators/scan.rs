@@ -17,9 +17,9 @@ use crate::{
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
-/// A locator (an index of where each topic's records are in a range of log entries) omits *dense* topics: those with
-/// more than this many bytes in that range. Their readers load whole entries instead. That wastes little, because much
-/// of the loaded data belongs to the topic.
+/// A topic is *dense* if it has more than this many bytes in a range of log entries. The index of record positions (the
+/// locator) leaves such topics out. Their readers load whole entries, which wastes little, because much of the data is
+/// theirs.
 pub(super) const DENSE_BYTES: usize = 1 << 20;
 const STEP_BYTES: usize = 1 << 20;
 
@@ -163,8 +163,8 @@ impl Scan {
         if *topic_bytes > DENSE_BYTES {
             return;
         }
-        // Count a large record as smaller than it is. Otherwise a single one, such as an attachment in a conversation,
-        // could push its topic over `DENSE_BYTES` and get it left out of the index.
+        // Cap the size that is counted for a record. Otherwise one large record, such as an attachment, could push its
+        // topic over `DENSE_BYTES`, which would leave the topic out of the index.
         *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
         if *topic_bytes > DENSE_BYTES {
             self.dense_tags.push(topic.tag);

@@ -32,7 +32,7 @@ use crate::{
 /// Maximum number of unanswered commands. At this limit, further waits are sent only after the node has answered some
 /// commands.
 const MAX_UNANSWERED: usize = 1024;
-/// The task closes the connection after no wait has been open for this long.
+/// The connection is closed after this long without anyone waiting for a job.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The result of a wait for a job. `None` means that the cluster does not know the job.

@@ -83,8 +83,8 @@ fn tolerated_noise(body: &Body) -> ToleratedNoise {
         },
         // Answers can be repeated or reordered, because each contains its request's id.
         //
-        // They can also be lost, with two exceptions: an answer to forwarded records, and a refusal. A refusal does not
-        // say what it answers, so it could be such an answer.
+        // They can also be lost, except for answers to forwarded records. Refusals must not be lost either, because any
+        // refusal could be such an answer.
         Body::Response(response) => ToleratedNoise {
             loss: !matches!(response.kind(), Some(RpcKind::Forward) | None),
             repetition: true,

@@ -156,8 +156,8 @@ class Mover {
     this.lostRaces = 0;
     if (!rows[0]) {
       this.#limit = MAX_ROWS;
-      // Pause longer after a slow query. The query has to skip the rows of the queues in `#held`, and a large backlog
-      // there would otherwise keep the database busy.
+      // Pause longer after a slow query, to spare the database. Queries are slow when they must skip a large backlog of
+      // the queues in `#held`.
       return Math.max(this.intervalMs, Math.min(4 * (performance.now() - beganMs), PAUSE_MS));
     }
     if (!isWellFormed(rows[0])) {
@@ -233,9 +233,8 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    // Put the limit in a subquery, so that the query planner cannot see it and uses the index. If the planner saw the
-    // limit, it would sort the rows instead. That is slow with a large backlog, which the table's statistics never
-    // predict.
+    // Hide the limit from the query planner in a subquery, so that it uses the index. Otherwise it would sort the rows,
+    // which is slow with a large backlog. The table's statistics never predict such a backlog.
     const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;

@@ -27,8 +27,8 @@ impl State {
                     .saturating_sub(card.release.map_or(0, |(_, ms)| ms)),
             ),
             (DueSince::ClockMs(due_ms), _) => Some(now.clock_ms.saturating_sub(due_ms)),
-            // The waiting time is unknown. For `Stored`, either the job was enqueued before its queue kept per-job
-            // state, or it runs again because its group was rewound.
+            // The waiting time is unknown. With `Stored`, that happens if the job is older than its queue's per-job
+            // state, or if it runs again after its group was rewound.
             (DueSince::Stored | DueSince::Unknown, _) => None,
         };
         event.waited = waited_ms.map(Durations::single).unwrap_or_default();
@@ -50,8 +50,8 @@ impl State {
         }
     }
 
-    /// Adds an ended attempt to the statistics. `run` is the result of [`Card::end_attempt`]. It can be `None` even
-    /// though `is_done` is true, when a worker acknowledges the job after the attempt has timed out.
+    /// Adds an ended attempt to the statistics. `run` is the result of [`Card::end_attempt`]. If a worker acknowledges
+    /// a job after its attempt has timed out, `is_done` is true but `run` is `None`.
     pub(super) fn record_attempt_end(
         &mut self,
         number: u64,
@@ -63,7 +63,7 @@ impl State {
         let mut event = Bucket::default();
         event.done = is_done.into();
         event.failed = matches!(run, Some((Failed | Rejected | TimedOut | WorkerLost, _))).into();
-        // Attempts with any other outcome were interrupted, so their durations say nothing about the handler.
+        // Count the duration only for these outcomes. An interrupted attempt says nothing about the handler's speed.
         if let Some((Done | Failed | Rejected | TimedOut | Slept, ms)) = run {
             event.ran = Durations::single(ms);
         }

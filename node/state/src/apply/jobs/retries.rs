@@ -1,18 +1,16 @@
 //! Retries a parent job's failed children together with the parent, so that a single retry is enough.
 //!
-//! A *join* is a parent's wait for its children. Once complete, a join ignores changes to the children, so each run of
-//! the parent sees the same outcomes. Retrying the parent *reopens* the join: the dead children are retried, and the
-//! parent lists its children and waits again.
+//! A *join* is a parent's wait for its children. Once complete, it ignores changes to them, so each run of the parent
+//! sees the same outcomes. Retrying the parent *reopens* the join: the dead children are retried, and the parent lists
+//! its children and waits again.
 //!
-//! A worker can *blame* a join, that is, name it as the cause of the parent's error. This has two effects:
+//! A worker can *blame* a join, that is, name it as the cause of the parent's error. A blamed join is reopened even if
+//! the parent has stored later steps. Its children that ended without a result are also *renewed*: stored again as new
+//! jobs, because their old data might be deleted. Only blamed joins need this, because a missing result matters only if
+//! the parent reads it.
 //!
-//! - The join is reopened even if the parent has stored later steps.
-//! - Children that ended without a result are *renewed*: stored as new jobs from the parent's list, because their old
-//!   data may be deleted. Other joins skip this, because a missing result does not matter to a parent that never reads
-//!   it.
-//!
-//! A run stops at its first error, so it blames only one join. The other joins therefore remember the retry. If a later
-//! run blames one of them, it is reopened at once, and the parent runs again instead of dying.
+//! A run stops at its first error, so it blames only one join. The other joins remember the retry. If a later run
+//! blames one of them, it is reopened at once, and the parent runs again instead of dying.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, JobStatus, StepKind},
@@ -28,8 +26,8 @@ use crate::{
 };
 
 impl State {
-    /// If the error of the job's last attempt names a wait for child jobs, marks that wait as the cause of the failure.
-    /// Retrying the job then retries those children too.
+    /// If the job's last error says that child jobs caused it, marks the job's wait for them as the cause. Retrying the
+    /// job then retries those children too.
     pub(super) fn blame_join(&mut self, number: u64, slot: Slot, card: &Card, error: &Record) {
         if self.format.at_least(FLOWS_FORMAT)
             && !mutant::is_broken(Mutant::FailedJoinStaysClosed)
@@ -57,8 +55,8 @@ impl State {
         }
     }
 
-    /// Forgets which completed wait for child jobs caused this job's last failure (see `blame_join`). Called when a new
-    /// attempt begins, because that attempt might not hit the same error.
+    /// Forgets which child jobs were blamed for this job's last failure (see `blame_join`). Called when a new attempt
+    /// begins, because that attempt might not hit the same error.
     pub(super) fn clear_join_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
@@ -72,7 +70,7 @@ impl State {
         }
     }
 
-    /// Retries the failed children of a parent job, if the parent was retried by request while it waited for its next
+    /// Retries the failed children of a parent job. Applies when a user retries the parent while it waits for its next
     /// attempt.
     pub(super) fn retry_failed_parent(&mut self, number: u64, slot: Slot) {
         if self.format.at_least(FLOWS_FORMAT)
@@ -83,19 +81,18 @@ impl State {
         }
     }
 
-    /// Makes the failed children of a retried parent run again, by reopening the parent's wait for them (a *join*). A
-    /// join is reopened in two cases:
+    /// Reruns the failed children of a retried parent, by reopening the parent's waits for them (*joins*). A wait is
+    /// reopened if either:
     ///
-    /// - The worker named it as the cause of the error.
-    /// - It has dead children, which probably caused the failure, and nothing stored later could depend on its
-    ///   outcomes.
+    /// - The worker named it as the cause of the parent's error.
+    /// - It has dead children, which probably caused the error, and no later step could depend on their outcomes.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
             has_later_step |= step.stage == StepStage::Value;
             let Some(id) = step.join() else { continue };
-            // Check whether anything stored later could depend on these children's outcomes. A later wait for children
-            // counts only if it began after this wait ended.
+            // Find out whether the job has done nothing since that could depend on these children's outcomes: it has
+            // stored no later value, and has begun no wait for other children after these ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
             let join = self.jobs.joins.get(id).filter(Join::is_final);
             self.mark_retry_due(id);
@@ -118,8 +115,8 @@ impl State {
         self.record_child_end_time(id);
     }
 
-    /// Remembers that the parent job was retried after its wait for children, `id`, had completed. If a later run of
-    /// the parent fails because of these children, the wait is then reopened at once.
+    /// Remembers that the parent job was retried after its child jobs had ended. If these children make the parent fail
+    /// later, its wait for them is then reopened at once. `id` identifies that wait.
     fn mark_retry_due(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
@@ -193,8 +190,8 @@ impl State {
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // If the old job ended while it waited for these children, they were cancelled. Mark the wait as
-                    // the cause of the failure, so that the new job enqueues them again.
+                    // If the old job ended while it waited for these children, they were cancelled. Blame them for the
+                    // failure, so that the new job enqueues them again.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.mark_retry_due(id);

@@ -41,9 +41,9 @@ pub(super) struct StepPlan<'a> {
     pub sleeps_until_ms: Option<u64>,
     /// The messages to store, each with its index among the request's messages.
     pub messages: Vec<(usize, &'a Record)>,
-    /// If the request starts child jobs: the position of its first message in the parent's list of children.
+    /// If the request starts child jobs, the position of the first of them among the parent's children.
     pub first_position: u64,
-    /// Whether the messages start child jobs again that ended without a result (see `retries.rs`).
+    /// Whether the messages restart child jobs that ended without a result (see `retries.rs`).
     pub renews: bool,
 }
 
@@ -246,8 +246,7 @@ impl State {
         let plan = match op.action {
             StepAction::Wait { timeout_ms } => self.plan_wait(old, timeout_ms),
             StepAction::Join(piece) => {
-                // If this starts a new wait for child jobs, its id is this record's position in the log. So ids are
-                // never reused.
+                // A new wait for child jobs takes this record's position in the log as its id, so ids are never reused.
                 let id = old
                     .and_then(|step| step.join())
                     .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
@@ -322,8 +321,8 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            // Never date this step before the end of an earlier step, even if cluster time has gone backwards.
-            // `reopen_joins` relies on these times to tell which of the job's waits for children came first.
+            // Never date this step before the end of an earlier one, even if cluster time has gone backwards.
+            // `reopen_joins` uses these times to put the job's waits for children in order.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = StoredStep {
@@ -401,8 +400,8 @@ impl State {
             }
             Some(StepStage::TimedOut) => return Err(StepRefusal::TimedOut),
             _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
-            // Accept the signal even if the job's deadline for it has passed. The job's wait counts as timed out only
-            // once the handler runs again.
+            // Accept the signal even if it is late. A wait for a signal times out only when the job's handler runs
+            // again.
             Some(_) => StepPlan::ending_with(StepStage::Signalled { print }),
             None if card.steps.len() - card.begun_step_count() >= MAX_EARLY_SIGNALS => {
                 return Err(StepRefusal::TooManySignals);

@@ -27,8 +27,8 @@ pub struct NatsState {
 }
 
 impl NatsState {
-    /// Returns the offsets of the messages that are neither pending nor acknowledged. There are two cases: the consumer
-    /// has given up on the message, or the message needs no acknowledgement but has not been sent yet.
+    /// Returns the offsets of the messages that are neither pending nor acknowledged. The consumer has either given up
+    /// on them, or they need no acknowledgement and are not sent yet.
     pub(crate) fn kept_offsets(&self) -> &BTreeSet<u64> {
         &self.kept
     }

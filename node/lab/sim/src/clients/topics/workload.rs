@@ -48,8 +48,8 @@ impl Workload {
             ),
         ];
         if self.dice.permille(300) {
-            // Add settings to a topic that the other clients use. A topic with its own settings is exempt from the
-            // cluster's retention, so from then on none of its records may be deleted, even those written in format 1.
+            // Give a setting to a topic that the other clients use. That exempts the topic from the cluster's
+            // retention, so it must now keep all its records, even those written in format 1.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
             requests.push(self.topic_change_request(TOPICS[2], TopicOp::Set(settings)));
         }

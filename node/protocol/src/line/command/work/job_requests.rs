@@ -69,8 +69,8 @@ pub enum JobRequest {
         queue: String,
         job: JobRef,
     },
-    /// Like `Get`, but omits the fields that a node would have to read from its log. `job` needs no id if it gives the
-    /// job's serial number.
+    /// Like `Get`, but omits the fields that a node would have to read from its log. `job` can identify the job by its
+    /// serial number instead of its id.
     Outline {
         queue: String,
         job: JobRef,
@@ -102,8 +102,8 @@ pub enum JobRequest {
     Unwait {
         tag: u64,
     },
-    /// Claims the next crashed job, which is a job that died without an answer from its worker. If `reported` is set,
-    /// the request claims nothing. It confirms instead that the crash with that ticket was reported.
+    /// Takes the next crashed job (one that died without an answer from its worker), in order to report it. With
+    /// `reported`, it only confirms that the crash with that ticket was reported.
     Crashed {
         queue: String,
         reported: Option<u64>,
@@ -477,9 +477,10 @@ pub enum JobReply {
     Children(Option<ChildPage>),
     /// True if the job received the signal. False if the job is unknown to the cluster.
     Signalled(bool),
-    /// A notification that an awaited job has ended, with the tag of the wait. It is not a reply to a command, and can
-    /// arrive between any two replies. The job's details omit its data, key and attempts. `None` means that the job is
-    /// unknown to the cluster or has been deleted.
+    /// Reports that an awaited job has ended: `(tag of the wait, the job's details)`. It can arrive between any two
+    /// replies.
+    ///
+    /// The details omit the job's data, key and attempts. They are `None` if the job is unknown or deleted.
     #[serde(skip)]
     Ended(u64, Option<Box<JobRecord>>),
 }

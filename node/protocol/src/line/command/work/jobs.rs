@@ -110,8 +110,8 @@ pub enum JobsCommand {
         id: String,
         before: Option<u64>,
     },
-    /// Asks the node to extend the deadlines of the jobs that this connection's member holds. The node extends each job
-    /// for up to this many milliseconds.
+    /// Asks the node to keep extending the deadlines of this connection's jobs in the group, each for up to this many
+    /// milliseconds.
     Hold(GroupName, u64),
     /// Confirms that this connection's worker has received the jobs sent to it so far. The node can then tell which
     /// jobs never arrived, and return them to the group.

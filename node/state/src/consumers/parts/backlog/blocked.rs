@@ -58,9 +58,8 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLE_SIZE / 4 {
-            // Scaling up the samples' blocked share can give too low a count, because the newest records are blocked
-            // less often than the rest. So make a second estimate, and take the larger: count every record before the
-            // oldest unblocked sample as blocked.
+            // Extrapolating from the sample can underestimate the count, because the newest records are blocked less
+            // often. So also count all records before the oldest unblocked sample, and take the larger estimate.
             let newer = others
                 .first()
                 .map_or(0, |oldest| source.topic.count(*oldest..end));

@@ -1,10 +1,10 @@
-//! Sorts the records of a topic into *lanes*: groups of jobs that are selected by key and take turns. New records are
-//! sorted at the end of their log entry. A large backlog is sorted over several entries. No job starts until that is
-//! done, because any unsorted record could belong to a new lane.
+//! Sorts the jobs of a topic by key into *lanes*: sub-queues that take turns.
 //!
-//! With lanes, the consumer's cursor in the topic (the *search*) delivers nothing. It runs to the end of the topic, and
-//! notes where each lane's jobs begin. A lane looks up its later jobs in the topic's index, so its memory does not grow
-//! with its backlog.
+//! New records are sorted at the end of their log entry, and a large backlog over several entries. No job starts
+//! meanwhile, because any unsorted record could belong to a new lane.
+//!
+//! The consumer's cursor in the topic (the *search*) only notes where each lane's jobs begin, and delivers nothing. A
+//! lane finds its later jobs in the topic's index, so its memory does not grow with its backlog.
 //!
 //! A *review* recounts the jobs in the lanes, to find out which were deleted.
 
@@ -32,11 +32,11 @@ use crate::{
     },
 };
 
-/// Minimum time between two *reviews*, which recount the backlogs. Above 10,000 lanes, the time grows in proportion to
-/// the number of lanes.
+/// Minimum time between two recounts of the lanes' backlogs. Above 10,000 lanes, it grows in proportion to their
+/// number.
 const RECOUNT_INTERVAL_MS: u64 = 1_000;
-/// Up to this many lanes, a NATS consumer keeps [`LaneSorting::low`] equal to the lowest waiting offset, instead of
-/// just a lower bound. That value determines the acknowledgement floor that NATS clients see.
+/// With at most this many lanes, a NATS consumer keeps [`LaneSorting::low`] exact, so that NATS clients see an exact
+/// acknowledgement floor. With more, it is only a lower bound for the lowest waiting offset.
 const MAX_LANES_EXACT_FLOOR: usize = 64;
 
 impl Lanes {
@@ -112,8 +112,8 @@ impl Lanes {
         };
     }
 
-    /// Empties the lanes and starts to sort their jobs again. From now on, a job's lane is named by the first `parts`
-    /// parts of its key. `next` is the consumer's cursor in the topic, and `waiting` is the number of jobs to sort.
+    /// Empties the lanes, so that their `waiting` jobs are sorted again. From now on, the first `parts` segments of a
+    /// job's key name its lane. `next` is the consumer's cursor in the topic.
     fn restart_with_key_parts(&mut self, parts: u64, next: u64, waiting: u64) {
         let again_from = self.compute_lowest_offset();
         if again_from.is_some() {
@@ -178,8 +178,8 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the offset where the untouched records with this `key` and `priority` begin. A record is untouched if it
-    /// was neither delivered nor skipped because its key was locked.
+    /// Returns the offset of the first record with this `key` and `priority` that the consumer has not reached yet. A
+    /// record counts as reached once it was delivered, or skipped for a locked key.
     pub(super) fn first_untouched_offset(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self
             .lanes
@@ -196,8 +196,8 @@ impl Backlog {
         own.max(lanes.sorting.reached_earlier(key, priority))
     }
 
-    /// Returns whether the record at `offset` waits in its lane's backlog. That is the case if the record is still
-    /// stored, the consumer's cursor `next` has passed it, and the lane's own cursor has not.
+    /// Returns whether the record at `offset` waits in its lane's backlog: it is still stored, and was sorted into the
+    /// lane, but the lane's cursor has not passed it yet.
     pub(super) fn waits_in_lane(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let low = self.lanes.as_ref().and_then(|lanes| lanes.lowest_offset_bound());
         let key = || source.record_key(offset, None).map(AsRef::as_ref);
@@ -346,8 +346,8 @@ impl Backlog {
         (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || must_wait));
     }
 
-    /// After the lanes have changed, finds the new lane of the next pending job. Handles one job per call. Returns
-    /// `(offset, new lane)`; the caller must move the job to that lane.
+    /// Finds the new lane of one pending job, after the lanes have changed. Returns `(offset, new lane)`, and the
+    /// caller must move the job there. Each call handles the next job.
     pub(crate) fn reassign_next_pending(
         &mut self,
         pending: &PendingJobs,
@@ -401,8 +401,8 @@ impl Backlog {
         loop {
             let (lanes, end) = (self.lanes(), topic.high_watermark + 1);
             let (from, is_again) = (lanes.sorted_to(self.next), lanes.sorting.again_from.is_some());
-            // With a single lane and no priorities, jobs start in the order of their offsets. So further records need
-            // no sorting while the lane still has a backlog.
+            // With one lane and no priorities, jobs start in offset order. So sorting can pause while the lane has a
+            // backlog.
             let is_sole = lanes.sorts_lazily() && !is_again;
             if is_sole && (lanes.backlog > 0 || !Lanes::are_needed(&definition.settings)) {
                 return true;
@@ -508,9 +508,8 @@ impl Backlog {
         let has_later_records =
             self.format_rules.advances_past_deleted_jobs() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
-        // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
-        // deleted, there is no further delivery, and sorting would stall. So set `is_behind`, which makes the sorting
-        // resume.
+        // Make sorting resume if the only lane's whole backlog was deleted. Normally the next delivery resumes it, but
+        // now none would come.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.compute_lowest_offset().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);

@@ -1,6 +1,7 @@
-//! Indexes the lanes, so that choosing the next lane needs no scan. A lane's *turn* is the virtual time of its next
-//! delivery. A lane's *share* is the number of running jobs that it is entitled to, in proportion to its weight. The
-//! rules are in `rotation.rs`.
+//! Indexes the lanes (sub-queues), so that choosing the next one needs no scan. The rules are in `rotation.rs`.
+//!
+//! A lane's *turn* is its place in the delivery order, as a virtual time. Its *share* is how many running jobs its
+//! weight entitles it to.
 
 use super::lane::{Lane, ROUND_LENGTH, RotationKeys, stride};
 use crate::{
@@ -19,8 +20,8 @@ pub(super) struct LaneRotation {
     /// same virtual time, this counter breaks the tie.
     pub count: u64,
 
-    /// Whether the state tracks which member or pull request has each delivered job. True for a consumer group, and
-    /// false for a NATS consumer.
+    /// Whether the state tracks which worker (a member or a pull request) holds each delivered job. True for a consumer
+    /// group, false for a NATS consumer.
     pub has_holders: bool,
     /// The lanes that are able to start a job and are within their fair share of running jobs, in delivery order.
     pub next: LaneOrder,
@@ -69,10 +70,9 @@ impl LaneRotation {
         (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND_LENGTH, self.count + 1);
     }
 
-    /// Updates a changed lane's place in the delivery order.
+    /// Updates the place of a lane (sub-queue) in the delivery order, after the lane has changed.
     ///
-    /// A lane that has just become able to start a job gets a new turn, dated back by at most one round. So it can
-    /// still use the turns that it missed in the current round, but not older ones.
+    /// A lane that was unable to start jobs can catch up on the turns that it missed, but on at most one round of them.
     pub(super) fn update_lane(&mut self, id: LaneId, lane: &mut Lane) {
         if lane.has_job() && lane.may_start_job() {
             if lane.spot.turn.is_none() {
@@ -105,8 +105,8 @@ impl LaneRotation {
         lane.spot = new;
     }
 
-    /// Returns whether a lane runs fewer jobs than its fair share. The share is the lane's part, by weight, of all
-    /// running jobs plus the one about to start.
+    /// Returns whether a lane runs fewer jobs than its fair share. The running jobs, plus the one about to start, are
+    /// shared among the lanes by weight.
     pub(super) fn is_within_share(&self, spot: RotationKeys) -> bool {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
@@ -127,7 +127,7 @@ impl LaneRotation {
         self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }
 
-    /// Each lane in `held` is blocked until some time. Returns the `[earliest, latest]` of these times.
+    /// Returns the `[earliest, latest]` time at which a blocked lane in `held` is unblocked.
     pub(super) fn unblock_times_ms(&self) -> [Option<u64>; 2] {
         [self.held.first(), self.held.last()].map(|held| Some(held?.0))
     }
