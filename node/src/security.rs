@@ -128,8 +128,8 @@ struct Rules {
     security: Option<Arc<Security>>,
     /// `None` if every client that may connect has all rights.
     users: Option<users::Users>,
-    /// The hosts that can connect without a password, as loopback clients can. Used only with `users` and without TLS.
-    /// Nodes and gateways have no certificates in that setup, so they are recognized by their addresses.
+    /// The hosts that can connect without a password, like loopback clients. Used only if `users` is set and TLS is
+    /// off. Nodes and gateways then have no certificates, so they are recognized by their addresses.
     machines: Vec<String>,
     /// The user of a NATS client that sends no login.
     guest: Option<Arc<users::Account>>,

@@ -67,7 +67,7 @@ pub(crate) struct AppPortOptions {
         requires = "app_secret_file"
     )]
     app_port: Option<u16>,
-    /// File that verifies the users' tokens: one HMAC secret on each line, or public keys (PEM)
+    /// File with the keys that verify users' tokens: either HMAC secrets, one per line, or public keys (PEM)
     #[arg(
         long,
         env = "WIBER_APP_SECRET_FILE",
@@ -82,8 +82,8 @@ pub(crate) struct AppPortOptions {
     /// Accept only tokens with this `aud` [default: only tokens without one]
     #[arg(long, env = "WIBER_APP_AUDIENCE", value_name = "NAME", requires = "app_port")]
     app_audience: Option<String>,
-    /// Change a limit of each user (repeatable): sockets=20, subscriptions=500, messages=20 and reads=100 a second,
-    /// size=65536 bytes, conversations=60 new ones an hour
+    /// Change a per-user limit (repeatable). The defaults: sockets=20, subscriptions=500, messages=20 (a second),
+    /// reads=100 (a second), size=65536 (bytes), conversations=60 (new ones an hour)
     #[arg(
         long,
         env = "WIBER_APP_LIMIT",

@@ -118,8 +118,8 @@ impl Studio {
         }));
     }
 
-    /// Cuts `side` off from the other nodes, and then publishes, so that the logs show the effect. An empty side heals
-    /// all cuts.
+    /// Cuts the nodes in `side` off from the others. Then publishes messages, so that the logs show the effect. An
+    /// empty `side` restores all links.
     pub(super) fn cut_off(self, side: &[String]) {
         let mut model = self.model.get_untracked();
         // If a scenario with faults is running, heal its faults first. Otherwise the scenario would heal them when it

@@ -29,7 +29,7 @@ pub(super) struct Causes {
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
-    /// If a worker has put off the whole queue until later: the time that remains, in milliseconds.
+    /// If a worker has postponed the whole queue: the milliseconds until the queue resumes.
     pub deferred_ms: Option<u64>,
     /// Whether the user's role may use the buttons that the advice mentions.
     pub may_operate: bool,
@@ -234,8 +234,8 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         advice(group, &of, causes),
         next.map(|ms| format!("The next retrying job is due in {}.", rough_duration(ms)))
             .unwrap_or_default(),
-        // If the group has no other problem, the headline itself says that the group is deferred. Otherwise say it
-        // here.
+        // Mention the deferral here only if the group has another problem. Without one, the headline already mentions
+        // it.
         describe_deferral(&summary.group, &of, causes)
             .filter(|_| !of.harms.is_empty())
             .map(|deferral| format!("A {deferral}."))

@@ -101,9 +101,9 @@ pub(super) fn job_headline(
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // Hide the attempt limit if it might be wrong. A job's message can override the queue's limit, and that message is
-    // not always available. A user with the read-only role `look` cannot see it (the job id is then empty), and a done
-    // job's message may be deleted.
+    // Hide the attempt limit if the job's message is unavailable, because that message can override the queue's limit.
+    // The read-only role `look` cannot see the message (the job id is then empty), and a done job's message might be
+    // deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
@@ -314,8 +314,8 @@ fn sleeping_headline(job: &JobRecord, clock: Clock) -> HeadlineParts {
         let end = job.due_ms.map_or("has no timeout".to_owned(), |ms| {
             format!("times out {}", clock.until(ms))
         });
-        // A user with the read-only role `look` gets neither the job's id nor the signal's name. So an empty id means
-        // that there is no name to show.
+        // The read-only role `look` can see neither the job's id nor the signal's name. So if the id is empty, the name
+        // is hidden too.
         let (verb, name) = if job.id.is_empty() {
             ("waits for a signal", String::new())
         } else {

@@ -53,8 +53,8 @@ pub struct Replica {
     pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) older_ids: Mutex<OlderIds>,
-    /// When a majority last confirmed that this node has all committed entries. Requests that wait for a job share this
-    /// confirmation, instead of each asking for their own.
+    /// When a majority last confirmed that this node has all committed entries. All requests that wait for a job reuse
+    /// this confirmation, so that each need not ask the majority itself.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<EntryCache>,

@@ -67,8 +67,8 @@ pub(crate) struct RestoreOptions {
     /// first one]
     #[arg(long)]
     id: Option<String>,
-    /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted. With --topic,
-    /// delete the topic that has the name now, with its dead letters
+    /// Move this machine's existing node data aside, once the backup is verified; nothing is deleted. With --topic,
+    /// delete the existing topic of that name and its dead letters
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -138,8 +138,9 @@ fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeS
         !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
         "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
     );
-    // A data root that is named after another node is probably that node's data folder, given by mistake. Reject it
-    // only if `own` was guessed, because such a name can be valid: /data/n1 can contain the node folder /data/n1/n1.
+    // A data root named after another node is probably that node's data folder, given by mistake. But such a name can
+    // be valid: /data/n1 can contain the node folder /data/n1/n1. So reject it only if the node `own` was merely
+    // guessed.
     let namesake = config
         .nodes
         .iter()
@@ -169,8 +170,8 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     Ok((config, own))
 }
 
-/// Appends a log entry to the backup, and calls `restore` with the result. The entry records the *gap*, which is the
-/// time that has passed since the backup.
+/// Calls `restore` with the backup plus one extra log entry. That entry stores the gap: how much time has passed since
+/// the backup.
 fn with_gap<T>(
     backup: AnyBackup<'_>,
     restore: impl FnOnce(AnyBackup<'_>) -> anyhow::Result<T>,
@@ -265,8 +266,8 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
             restored.cluster_id
         )?;
     }
-    // A node whose old folder this restore did not move aside might run on another machine, and still have its old data
-    // there.
+    // If this restore moved no folder aside for a node, that node might run on another machine and still have its old
+    // data there.
     let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
         if options.replace

@@ -92,8 +92,8 @@ impl GroupOptions {
         self
     }
 
-    /// Applies the acknowledgement timeout and the maximum number of delivery attempts only when the member first
-    /// joins. By default it sends them on every rejoin, which overwrites any changes that others have made.
+    /// Sends the acknowledgement timeout and the maximum number of delivery attempts only on the member's first join.
+    /// By default, every rejoin sends them again, which overwrites changes that others have made.
     #[must_use]
     pub fn set_once(mut self) -> Self {
         self.sets_once = true;
@@ -219,8 +219,8 @@ impl Member {
         Some(event)
     }
 
-    /// If the last event was a [`MemberEvent::Disconnected`] that reports a restart, returns the cause of the restart.
-    /// The member continues at the group's position in the new cluster or topic.
+    /// Returns why the offsets have restarted, if the last event was a [`MemberEvent::Disconnected`] that reports a
+    /// restart. The member continues at the group's position in the new cluster or topic.
     ///
     /// Acknowledging a record from before the restart fails with [`AckError::NotDelivered`], because its offset might
     /// now belong to another record.
@@ -275,11 +275,11 @@ impl MemberHandle {
         self.drain.cancel();
     }
 
-    /// Like [`Self::drain`], but also gives records back to the group, without using up a delivery attempt. These are
-    /// the records delivered after the receipt `after`, or all records if `after` is `None`. Some of them can still
-    /// arrive, and the program must ignore them.
+    /// Like [`Self::drain`], but also gives back the records that were delivered after the one with the receipt
+    /// `after`. If `after` is `None`, gives back all records. This uses up no delivery attempt. Some of these records
+    /// can still arrive, and the program must ignore them.
     ///
-    /// If `detaches` is true, the member also leaves the group. Its worker keeps the records up to `after` until their
+    /// If `detaches` is true, the member also leaves the group. Its worker keeps the other records until their
     /// deadlines.
     ///
     /// Another task must keep reading the member's events during this call. Returns `false` if the node or the log

@@ -1,8 +1,8 @@
-//! Detects that a reader's position is no longer valid: the cluster was replaced, or the topic's offsets began at 1
-//! again.
+//! Detects that a reader's position is no longer valid: the cluster was replaced, or the topic's offsets restarted at
+//! 1.
 //!
-//! A reader remembers its cluster id, and the index of a log entry when its topic existed. If a node reports that the
-//! topic was created after that entry, the topic must have been deleted and created again.
+//! A reader remembers its cluster id, and a log index at which its topic existed. If a node reports that the topic was
+//! created after that index, the topic must have been deleted and created again.
 
 use wiber_protocol::line::{OriginLine, RecordLine, SubscribeStart};
 
@@ -32,7 +32,7 @@ pub(crate) struct Origin {
     cluster: Option<ClusterId>,
     /// The index of the log entry that created the topic. The topic's offsets began at 1 there.
     created_index: Option<u64>,
-    /// The newest log index at which the reader knows that this topic existed. A topic created after this index is a
+    /// The highest log index at which this topic is known to have existed. A topic created after this index is a
     /// different topic with the same name.
     seen_index: Option<u64>,
     /// The newest cluster time that the reader has seen, in microseconds since the Unix epoch.
@@ -97,9 +97,9 @@ impl Origin {
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
-            // The node does not have the topic. That proves a deletion only if the node has applied the log entry
-            // `seen`, by which the topic existed. If `seen` is 0, that entry is unknown: topics from log format 1 all
-            // report 0 as their creation entry.
+            // The node does not have the topic, but might just be lagging. The topic existed at log index `seen`, so it
+            // was deleted if the node has applied that index. A `seen` of 0 proves nothing: all topics from log format
+            // 1 report 0 as their creation index.
             None => seen > 0 && line.applied_index >= seen,
         })
     }

@@ -57,7 +57,7 @@ pub struct NatsRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NatsMessages {
     pub messages: Vec<NatsMessage>,
-    /// Whether messages can be missing: the subscription has only just begun, or it has left some out.
+    /// Whether messages might be missing, because the subscription has only just begun or has skipped some.
     pub has_gap: bool,
 }
 

@@ -48,8 +48,8 @@ pub struct StreamDefinition {
 pub struct StreamRules {
     /// Whether a message is deleted once no consumer needs it.
     pub by_interest: bool,
-    /// Whether a stream from an older log format switches to measuring message ages in cluster time. A stream created
-    /// in format 3 always uses cluster time.
+    /// Whether to measure message ages in cluster time. Matters only for a stream from before log format 3, because
+    /// newer streams always do so.
     pub by_cluster_time: bool,
     /// Whether the stream publishes a marker message on a subject when the subject's last message expires.
     pub has_markers: bool,
@@ -181,8 +181,8 @@ pub enum StreamOp {
 pub enum ConsumerOp {
     /// Creates or updates the consumer.
     ///
-    /// For an update in log format 3, `start` says how far the consumer had come with its old filters: all matching
-    /// messages below that offset have been delivered.
+    /// For an update in log format 3, `start` is the offset below which all messages that matched the old filters have
+    /// been delivered.
     Define {
         definition: ConsumerDefinition,
         start: ConsumerStart,
@@ -251,11 +251,11 @@ pub enum StreamRefusal {
     MaxMessagesOfSubject,
     /// A wildcard matches too many subjects, either in a publish condition (`expect_subject`) or in a rollup.
     WideWildcard,
-    /// A work queue needs a key on every record, or it could not delete the record. So it refuses a record without a
-    /// key, and cannot be created on a topic that has one.
+    /// A work queue cannot delete a record that has no key. So it refuses such records, and cannot be created on a
+    /// topic that already contains any.
     WorkQueueNeedsKeys,
-    /// A new stream cannot take over an existing topic that has records, for one of two reasons: the stream has
-    /// different limits than the topic, or the stream uses retention by interest.
+    /// A new stream cannot take over a topic that has records if their limits differ, or if the stream uses retention
+    /// by interest.
     TopicHasOtherLimits,
 }
 

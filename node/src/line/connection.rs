@@ -117,8 +117,8 @@ struct Reader<'a> {
     turn_bytes: usize,
     awaited: Option<AwaitingBody>,
     batch: Option<OpenBatch>,
-    /// Where each atomic batch starts among the records in the writer. The writer holds either only batches or only
-    /// records outside of batches.
+    /// The position in the writer's records at which each atomic batch starts. The writer never mixes batches with
+    /// single records.
     heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,

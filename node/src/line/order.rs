@@ -5,8 +5,8 @@
 //! overtake an earlier command. To prevent that, a write waits for each earlier command that it could affect (see
 //! [`PendingEffect`]).
 //!
-//! Pulls are an exception: while a pull waits for records, neither it nor the pulls queued behind it block a write. If
-//! a write has to wait for another kind of command behind that pull, the pull ends early.
+//! A pull that is waiting for records does not block writes, and neither do the pulls queued behind it. Other commands
+//! queued behind it can still block a write. In that case the pull ends early, so that they can run.
 
 use std::collections::VecDeque;
 
@@ -174,11 +174,10 @@ impl Progress {
             .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
     }
 
-    /// Call this while the current reply is for a pull that is waiting for records. From then on, the pull does not
-    /// block later writes.
+    /// Stops the current pull from blocking later writes. Call this while that pull is waiting for records.
     ///
-    /// The call returns when a write has to wait for a reply that is queued behind the pull. The caller must then end
-    /// the pull early.
+    /// Returns once a write is blocked by a command that is queued behind the pull. The caller must then end the pull
+    /// early.
     pub(super) async fn wait_as_pull(&self) {
         self.0.send_modify(|at| at.is_waiting = true);
         self.wait_for(|at| at.needed > at.answered).await;
@@ -194,8 +193,8 @@ impl Progress {
 #[derive(Clone, Copy)]
 pub(super) struct AwaitedReplies {
     last: u64,
-    /// The number of the last reply that the write must wait for in any case. The awaited replies after it are pulls,
-    /// which stop blocking the write once one of them waits for records.
+    /// The number of the last reply that the write must always wait for. The later replies, up to `last`, belong to
+    /// pulls. They stop blocking the write once one of these pulls is waiting for records.
     needed: u64,
 }
 
@@ -255,8 +254,7 @@ impl<'a> PendingEffects<'a> {
         (!obstacle.are_answered(&at)).then_some(obstacle)
     }
 
-    /// Waits until the replies that a write must follow (`obstacle`) no longer block it. These replies must already be
-    /// queued for the task that writes replies.
+    /// Waits until the replies in `obstacle` no longer block a write. They must already be queued for sending.
     pub(super) async fn await_replies(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.are_answered(at)).await;

@@ -16,9 +16,9 @@ use tokio::{
     sync::oneshot,
 };
 
-/// An idle thread of the blocking pool exits after this time. The pool hands work to its threads round-robin. So with
-/// Tokio's default of ten seconds, a few calls a second would keep alive every thread that a past burst had started.
-/// Each thread holds megabytes of allocator memory.
+/// An idle thread of the blocking pool exits after this time, because each thread holds megabytes of memory. Tokio's
+/// default of ten seconds is too long: the pool uses its threads in turn, so a few calls a second would keep them all
+/// alive after a burst.
 const IDLE_THREAD_LIFE: Duration = Duration::from_millis(100);
 
 /// Dropping this value drops all tasks, and waits for blocking work.

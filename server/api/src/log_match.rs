@@ -51,8 +51,8 @@ fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
 /// other node's log and current term.
 fn entries_missing_from(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
     let shared = last_shared_index(&terms(status), log)?.max(status.commit_index);
-    // Count entries as missing only if the log in `status` ends in an earlier term than `term`. If it ends in `term`
-    // itself, its extra entries only mean that `status` is the more recent report.
+    // Extra entries count only if the log in `status` ends in a term before `term`. If it ends in `term` itself, they
+    // only show that `status` is the more recent report.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
         first_index: shared + 1,
         count: status.last_log_index - shared,

@@ -36,16 +36,16 @@ pub(crate) use self::members::Topology;
 /// The newest state of one node, including changes that have not been sent to the browsers yet.
 #[derive(Debug)]
 struct TrackedNode {
-    /// The node with its newest status. The browsers can get an older status instead: `reports` chooses one that is
-    /// consistent with the other nodes' statuses.
+    /// The node with its newest status. The browsers might be sent an older status, which `reports` picks to be
+    /// consistent with the other nodes.
     view: NodeView,
     reports: Reports,
     liveness: Liveness,
     /// The last status that cluster events were created from. The next status is compared with it to find new events.
     listed: Option<NodeStatus>,
     throttle: Throttle,
-    /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
-    /// events again. Events of this epoch are skipped up to this sequence number.
+    /// `(epoch, sequence number)` of the node's last trace event. Used to skip the old events that the node sends again
+    /// after a reconnect.
     last_trace: (i64, u64),
     rate: RecordRate,
     /// False for a member that the gateway's `cluster.yaml` lacks.
@@ -53,10 +53,8 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Prevents repeating the cluster event that explains why the node takes no part in the cluster.
-    ///
-    /// Holds `(process id, whether the node gave the reason itself, standing)` as of that event. A new event is listed
-    /// only if one of these changes.
+    /// The last reported reason why the node takes no part in the cluster, as `(process id, whether the node gave the
+    /// reason itself, standing)`. To avoid repeats, a new cluster event is listed only when this changes.
     explained: Option<(u32, bool, Standing)>,
 }
 

@@ -161,8 +161,8 @@ impl Source for ClusterSource<'_> {
         while from < self.end {
             let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);
             match self.client.read_page_detailed(&read).await {
-                // Fail if the answering node's copy of the topic ends before `self.end`, the topic's end at the start
-                // of the search. Otherwise the records that the node lacks would look deleted.
+                // Fail if this node's copy of the topic is shorter than the topic was when the search began. Otherwise
+                // the missing records would look deleted.
                 Ok(page) if page.high_watermark + 1 < self.end => {
                     let reason = "the topic was deleted during the search, or the node lags; try again";
                     return Err(ReadError::Unavailable(reason.to_owned()));

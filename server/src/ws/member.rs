@@ -89,11 +89,8 @@ pub(super) fn frames(
                 () = &mut recreated => break,
                 event = socket.seat.member().next_detailed() => match event {
                     Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
-                    // The worker accepts no more records, so drop this one. The node takes it back later, which needs
-                    // its receipt.
-                    //
-                    // Records in older log formats have no receipt, so the next match arm still sends those to the
-                    // worker.
+                    // The worker accepts no more records, so drop this one. The node will take it back later, using its
+                    // receipt. Records in older log formats have no receipt, so they are still sent to the worker.
                     Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
@@ -241,8 +238,8 @@ impl Socket {
         }
     }
 
-    /// Starts a command. Returns its confirmation if the command is confirmed immediately. The error is the frame that
-    /// refuses the command.
+    /// Starts a command. Returns its confirmation frame if that is available at once, or an error frame if the command
+    /// is refused.
     fn execute(&mut self, command: MemberCommand) -> Result<Option<Frame>, Frame> {
         let (handle, about) = (self.handle.clone(), command.affected_records());
         match command {
@@ -293,9 +290,10 @@ impl Socket {
         Ok(None)
     }
 
-    /// Runs a client's `command` on the records in `about`. `is_answer` says that the command ends their delivery, as
-    /// an ack or a nack does. If it then succeeds, the records are marked as answered. If it fails, the error frame
-    /// contains `offset`.
+    /// Runs a client's `command`, which concerns the records in `about`.
+    ///
+    /// Set `is_answer` for a command that ends a delivery, such as an ack or a nack. Its success then marks the records
+    /// as answered. `offset` goes into the error frame if the command fails.
     fn start(
         &mut self,
         about: AffectedRecords,

@@ -150,8 +150,8 @@ fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
     stretches.chain(events).collect()
 }
 
-/// Describes the gaps in the recording. If there is any gap, returns a sentence even while the position is outside all
-/// gaps, so that the height of the controls stays constant.
+/// Describes the gaps in the recording. Returns a sentence even when playback is not in a gap, so that the controls
+/// keep their height. A recording without gaps gets no sentence.
 fn gaps_note(playback: Playback) -> Markup {
     let (recording, at_ms) = (playback.tape.recording(), playback.at_ms.get());
     let (shortened, within): (Vec<_>, Vec<_>) = recording

@@ -76,10 +76,11 @@ impl Replica {
         }
     }
 
-    /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members.
+    /// Returns the log position that this node must apply before a subscription starts (the read index). If the leader
+    /// is unknown, asks all members.
     ///
-    /// If no majority answers in time, returns the newest commit that another member reports, or `None` if this node
-    /// has already applied that commit.
+    /// If no majority answers in time, falls back to the newest commit that another member reports. Returns `None` if
+    /// this node has already applied that commit.
     pub(crate) async fn subscription_read_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {

@@ -20,8 +20,8 @@ pub(crate) struct LocalNode {
     /// A random number that identifies this process. Peers use it to detect two processes with the same Raft id, see
     /// [`Hello::run`].
     pub run: u64,
-    /// Set to the reason if another member rejects this process. That happens if this process runs on a copy of another
-    /// running node's data folder. This node then stops.
+    /// Why another member has rejected this process, which makes this node stop. A process is rejected if it runs on a
+    /// copy of another running node's data folder.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
     /// The newest log format that this node accepts.

@@ -31,8 +31,8 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
-        // Catch up with the leader before asking for a crashed job. Each crashed job is handed out only a limited
-        // number of times, and one of those would be wasted if this node were too far behind to read the job.
+        // Catch up with the leader first, so that this node can read the crashed job. A crashed job is handed out only
+        // a few times, and a failed read would waste one of them.
         replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) = self
             .group_requests()

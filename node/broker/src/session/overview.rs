@@ -42,8 +42,8 @@ impl Session {
         let (replica, is_stale) = self.possibly_stale_replica().await?;
         let _room = account.reserve_answer_page(0).await;
         let (mut seats, left_out) = self.list_holders(&replica, queue, name).await;
-        // Divide the limit of `MAX_LISTED_RUNNING` running jobs evenly among the group members and pulls. Start with
-        // those that run the fewest jobs, so that the busier ones can use what is left over.
+        // At most `MAX_LISTED_RUNNING` running jobs are listed. Give each group member and each pull request an equal
+        // share. Start with those that run the fewest jobs, so that their unused share goes to the busier ones.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {
@@ -81,8 +81,8 @@ impl Session {
         Ok(list)
     }
 
-    /// Lists the group members and pulls that match `queue` and `name`, up to [`MAX_LISTED_WORKERS`]. Also returns how
-    /// many did not fit.
+    /// Lists the group members and the pull requests that match `queue` and `name`, up to [`MAX_LISTED_WORKERS`]. Also
+    /// returns how many were left out.
     async fn list_holders(
         &self,
         replica: &Replica,

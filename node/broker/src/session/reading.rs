@@ -80,8 +80,8 @@ pub struct Reading<'a> {
     unread: Selection,
     /// The topic's offsets as they were when this read wrote out its first record. `None` until then.
     shown: Option<ReadEnd>,
-    /// For a read of the topic's last records, which are collected backwards: the pages that are not sent yet, and the
-    /// offsets to report at the end.
+    /// Used when reading a topic's last records, which are collected backwards. Holds the unsent pages, and the offsets
+    /// to report at the end.
     newest: Option<(newest::Pages, ReadEnd)>,
 }
 
@@ -251,8 +251,8 @@ impl<'a> Reading<'a> {
         // Check the rights again. During the wait, the topic might have become a stream with subjects that the user has
         // no right to read.
         self.session.check_keys(query.topic, self.key)?;
-        // Report the topic's offsets as they were when this read wrote its first record. `shown` holds them. Records
-        // that are published later are not part of this read.
+        // Report the topic's offsets as of this read's first record (`shown`). Records that were published later are
+        // not part of this read.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
         for committed in &page {
             yield_if_slice_used().await;
@@ -272,9 +272,8 @@ impl<'a> Reading<'a> {
         if !page.is_empty() {
             self.unread = unread;
         }
-        // A `Filter::Table` read (the newest record of each key) selects its records only once, and ends when they are
-        // all written. If it selected again for a later page, a key that was overwritten in the meantime would be
-        // missing from the table.
+        // A `Filter::Table` read returns the newest record of each key. It selects these records only once, and ends
+        // when all are sent. Selecting again for a later page would miss any key that was overwritten in the meantime.
         let ends_table =
             matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();
         let is_last = ends_table || self.left_bytes == 0 || query.limit == 0;

@@ -18,14 +18,14 @@ use crate::{platform::runtime, replica::Replica};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
-/// Maximum number of locators (files of record positions) for the index segment that is still growing. When the segment
-/// is complete, a single locator replaces them.
+/// Maximum number of files of record positions (locators) for the newest, unfinished index segment. Once the segment is
+/// complete, a single file replaces them.
 const MAX_LOCATORS_PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the task pauses after each step of writing a locator (a file of record positions), for this many
-/// times the step's duration. If readers need a missing locator, `PAUSE_FACTOR_WHEN_NEEDED` applies instead.
+/// On a busy node, the task pauses after each step of its work. The pause is the step's duration multiplied by this
+/// factor, or by `PAUSE_FACTOR_WHEN_NEEDED` if readers need a file that is not written yet.
 const PAUSE_PER_WORK: u32 = 100;
 const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 
@@ -37,9 +37,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     // only when no other locator is left to write.
     let mut failed = BTreeSet::new();
     loop {
-        // `released_bytes` is the size of the locator files that were deleted to free space. Write new ones only if
-        // twice that size would still leave plenty of space. Otherwise the same files would be written and deleted
-        // again and again.
+        // Write new locator files only if there is ample room for twice `released_bytes`, the size of those deleted
+        // earlier to free space. Otherwise the same files would be written and deleted again and again.
         let done = if !has_room(&replica, 2 * released_bytes) {
             replica.await_period(PERIOD).await;
             release_if_scarce(&replica)
@@ -84,15 +83,16 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Returns the range of log entries that the next locator (a file of record positions) should cover. That is the newest
-/// complete index segment without its own locator. If there is none, it is the part of the growing segment that no
-/// locator covers yet.
+/// Returns the range of log entries that the next locator (a file of record positions) should cover.
+///
+/// Picks the newest complete index segment that has no locator of its own. If all have one, picks the entries of the
+/// growing segment that are not covered yet.
 fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
-    // Write no locator while the state is incomplete. Also write none if only a few topics share the log: a locator
-    // omits topics with more than `DENSE_BYTES` in a segment, so it would be almost empty.
+    // Write no index of record positions (locator) while the state is incomplete. Also skip it if the log has only a
+    // few topics. It would be almost empty, because it omits every topic with more than `DENSE_BYTES` in a segment.
     if !state.is_readable() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }

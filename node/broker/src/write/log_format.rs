@@ -90,15 +90,15 @@ impl LogFormat {
         self.state.read().log_format()
     }
 
-    /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Before it has, its state
-    /// can still lack format switches and records from earlier terms.
+    /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Until then, its state can
+    /// still lack records and log format changes from earlier terms.
     pub(crate) fn has_applied_own_term(&self, term: u64) -> bool {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
 
-    /// Returns whether the cluster is new: its log has no records, and has not yet switched to the format for new
-    /// clusters (`self.first`). After a restart, the result can wrongly be true until [`Self::has_applied_own_term`] is
-    /// true.
+    /// Returns whether the cluster is new: its log has no records, and is not yet in the format for new clusters
+    /// (`self.first`). After a restart, this can wrongly return true, so trust it only once
+    /// [`Self::has_applied_own_term`] holds.
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1

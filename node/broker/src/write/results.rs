@@ -1,12 +1,12 @@
-//! Lets a job end even if a full disk has no space for the job's result, which can be larger than the job.
+//! Lets a job end even if the disk is too full to store its result.
 //!
-//! A worker sends the result with its acknowledgement, either as a record of a hidden topic (a *note*) or as a message
-//! to `results.<queue>`. If the result does not fit, the leader stores a tombstone instead, with the cause in a header.
-//! An empty value would not do, because older clients would mistake it for the result.
+//! A worker sends the result with its acknowledgement, as a record for a hidden topic or for `results.<queue>`. If the
+//! result does not fit, the leader stores a tombstone instead, with the cause in a header. An empty value would not do,
+//! because older clients would mistake it for the result.
 //!
-//! A result that a parent job needs is *awaited*, and is dropped only as a last resort. It may keep occupying the
-//! disk's reserve space, and other results are dropped first. If it still does not fit, the leader refuses it until the
-//! ended jobs have been removed, and the worker must retry.
+//! A result that a parent job waits for is dropped only as a last resort. It is allowed to stay in the disk's reserve
+//! space, and other results are dropped first. If it still does not fit, the leader refuses it until ended jobs have
+//! been removed, and the worker must retry.
 
 use std::time::Duration;
 
@@ -31,11 +31,10 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results while it waits for cleaning to free space. After this time, the
 /// node stores a tombstone in place of each result.
 const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
-/// Like `MAX_WAIT_FOR_SPACE`, but for a result that a parent job waits for. It is longer because, even on a full disk,
-/// ended jobs are kept for ten seconds before log cleaning can free their space.
+/// Like `MAX_WAIT_FOR_SPACE`, but for a result that a parent job waits for. The wait is longer, because log cleaning
+/// cannot free the space of ended jobs for ten seconds, even on a full disk.
 const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
-/// A shortage of disk space begins when a result that a parent job waits for does not fit. It is over once that has not
-/// happened for this long.
+/// A disk space shortage ends once no result needed by a parent job has failed to fit for this long.
 const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the next large result restarts the `MAX_WAIT_FOR_SPACE` timer.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -43,8 +42,8 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 const DISK_FULL_CAUSE: &str = "the disk was full";
 
-/// Returns whether `first` starts a request to finish a job. Such a request is an acknowledgement, followed by messages
-/// to store in the same commit.
+/// Returns whether `first` begins a request to finish a job: an acknowledgement, followed by messages to store in the
+/// same commit.
 pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::classify(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
@@ -108,10 +107,11 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 /// The leader's timers for large results on a full disk. They decide when to drop a result and when to log a warning.
 #[derive(Default)]
 pub(super) struct LargeResultTimers {
-    /// When a job result `(first, last)` failed to fit into the disk's reserve space. `None` while results fit.
+    /// The first and the latest time at which a job result did not fit into the disk's reserve space. `None` while
+    /// results fit.
     waiting: Option<(Instant, Instant)>,
-    /// Like `waiting`, but for the results that parent jobs wait for. Unlike `waiting`, it is not reset when one result
-    /// fits. Otherwise every bit of space that log cleaning frees would restart the wait, and stall the queue again.
+    /// Like `waiting`, but for the results that parent jobs wait for. This one is not reset when a single result fits.
+    /// Otherwise each bit of space that log cleaning frees would restart the timer, and stall the queue again.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
@@ -166,9 +166,8 @@ impl LargeResultTimers {
                         space.budget(WritePurpose::LargeResult),
                     );
                     let is_dropped = if is_awaited {
-                        // `stays` means that this result would keep the disk full even after log cleaning. Store such a
-                        // result only if it leaves some spare room, which parent jobs need for their steps and dead
-                        // letters.
+                        // If this result would keep the disk full even after log cleaning (`stays`), require some spare
+                        // room as well. Parent jobs need that room for their steps and dead letters.
                         let lacks_room = budget
                             < needed_bytes + bytes + u64::from(stays) * space.min_cleaning_step_bytes();
                         if lacks_room && self.note_shortage() < AWAITED_RESULT_MAX_WAIT {

@@ -152,8 +152,8 @@ impl StartHint {
         }
     }
 
-    /// Returns the explanation for a new member that does not ask to join and probably does not exist. Returns `None` if the
-    /// member is in the configuration.
+    /// Returns a text saying that the new member has not asked to join and might not exist. Returns `None` if the
+    /// configuration lists the member.
     pub(super) fn unknown_member_text(&self) -> Option<String> {
         let (id, config) = (&self.id, self.lacking.as_ref()?);
         Some(format!(

@@ -1,5 +1,5 @@
-//! Keeps a command from using nodes of another cluster. Only commands that bypass the client library need this.
-//! [`Census`] counts the cluster ids that the nodes report, and decides which cluster the command is meant for.
+//! Keeps a command from using nodes of the wrong cluster. [`Census`] asks the nodes for their cluster ids, and decides
+//! from the answers which cluster is the right one. Only commands that bypass the client library need this.
 
 use std::{sync::Arc, time::Duration};
 
@@ -55,8 +55,8 @@ pub(crate) enum NodeError {
 #[derive(Clone, Debug)]
 pub(crate) struct OwnCluster {
     nodes: Arc<[NodeSpec]>,
-    /// Which cluster the nodes belong to, from the first poll of the nodes that gave a clear result. The command keeps
-    /// this result until it ends.
+    /// The cluster that the nodes belong to. Set by the first poll with a clear result, and then fixed until the
+    /// command ends.
     census: Arc<OnceCell<Census>>,
 }
 

@@ -37,7 +37,8 @@ pub enum WorkerEvent {
     Joined(String),
     /// The connection was lost for this reason. The worker joins again by itself.
     Disconnected(String),
-    /// A job failed, its answer was not stored, or records were deleted before their delivery.
+    /// Something went wrong: a job failed, a job's outcome could not be stored, or records were deleted before
+    /// delivery.
     Problem(String),
     /// The job at this offset was cancelled. Its handler has ended or was stopped.
     Cancelled(u64),

@@ -1,6 +1,7 @@
-//! Finds the offset at which the newest N records of a topic start. If the offsets have no gaps, that is the newest
-//! offset minus N, plus 1. With gaps, the records must be counted. A node counts back only as many records as fit into
-//! one page, so the client reads and counts the older ones itself.
+//! Finds the offset at which the newest N records of a topic start.
+//!
+//! Without gaps in the offsets, that is the newest offset minus N, plus 1. With gaps, the records must be counted. A
+//! node counts at most one page of them, so the client reads and counts the rest itself.
 
 use std::{collections::VecDeque, ops::Range};
 

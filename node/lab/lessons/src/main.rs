@@ -34,7 +34,7 @@ const HARMLESS_DISCARD_PHRASE: &str = "publisher got an OK";
 struct Args {
     /// The folder of the files
     folder: PathBuf,
-    /// Write nothing, and fail if a file has other steps than the new recording
+    /// Write nothing; fail if the steps in an existing file differ from the new recording
     #[arg(long)]
     check: bool,
     /// Record only this run, such as vote-broken, and print the simulator's trace

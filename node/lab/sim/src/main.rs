@@ -37,7 +37,7 @@ struct Args {
     /// Fill the disks with records and delete a part of them, instead of all other faults
     #[arg(long, conflicts_with = "restored")]
     filling: bool,
-    /// Fill the disks with the jobs of a queue and work it off, instead of all other faults
+    /// Instead of all other faults, fill the disks with one queue's jobs, and then run those jobs
     #[arg(long, conflicts_with_all = ["restored", "filling"])]
     full_queue: bool,
     /// Run jobs with steps, signals and children, instead of the other workloads
@@ -46,10 +46,11 @@ struct Args {
     /// Bring a queue back from a backup, instead of all other workloads and faults
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps"])]
     restore_queue: bool,
-    /// Let each pair of the features of jobs meet, instead of the other workloads
+    /// Test job features in all pairwise combinations, instead of running the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue"])]
     pairs: bool,
-    /// Break this guarantee on purpose, to see that a check fails. Some mutants show only in a scenario, or in a test of their own
+    /// Break this guarantee on purpose, to confirm that a check fails. Some of these bugs show up only in a specific
+    /// scenario or test
     #[arg(long, value_parser = wiber_sim::mutants::parser())]
     broken: Option<Mutant>,
     /// Number of threads [default: the number of processors]

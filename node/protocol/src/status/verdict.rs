@@ -126,7 +126,7 @@ pub struct Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     members: Vec<QuorumMember>,
-    /// A decision needs a majority of each set. There are two sets while the voters change.
+    /// The sets of voters: normally one, but two during a membership change. A decision needs a majority of each set.
     voter_sets: Vec<Vec<usize>>,
     /// The pairs of members between which requests or answers are lost.
     cuts: Vec<(usize, usize)>,
@@ -155,8 +155,8 @@ enum Leadership {
     Hearsay,
 }
 
-/// The troubles that stop a member from answering. Those in `PREVENTS_WRITE` stop it from storing messages, and those
-/// in `PREVENTS_PROMPT_WRITE` stop it from storing them promptly.
+/// The problems that stop a member from answering. `PREVENTS_WRITE` lists those that stop it from storing messages, and
+/// `PREVENTS_PROMPT_WRITE` those that stop it from doing so promptly.
 const PREVENTS_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
 const PREVENTS_WRITE: &[Trouble] = &[
     Trouble::Repairing,

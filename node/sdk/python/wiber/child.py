@@ -82,7 +82,7 @@ def _portable(message: Message) -> Message:
 
 
 class _Parent:
-    """Forwards the requests of a job's steps to the parent process, which holds the receipt that they need."""
+    """Forwards a job's step requests to the parent process, because the parent holds the job's receipt."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer, self._numbers = writer, itertools.count()

@@ -140,8 +140,8 @@ class Client:
     async def aread(
         self, topic: str, *, start: int | None = None, before: int | None = None, limit: int = 100
     ) -> list[Record]:
-        """Returns up to `limit` records from the offset `start` on, or else the newest. A page of large records may
-        have fewer.
+        """Returns up to `limit` records, beginning at the offset `start`. Without `start`, returns the newest
+        records. A page of large records may have fewer.
 
         To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
         """
@@ -188,11 +188,13 @@ class Client:
         table: bool = False,
         deletions: bool = False,
     ) -> Subscription:
-        """Follows a topic or a pattern, through failovers. With `table`, begins with the value of each key.
+        """Follows a topic or a pattern, even across failovers. With `table`, begins with the current value of each
+        key.
 
-        To continue where another run has stopped, pass the last record's `offset` + 1 as `start`. For a pattern,
-        pass its `logical_time` + 1. With `deletions`, a pattern also raises `Skipped` if a purge or a topic's
-        own limits delete unread records.
+        To resume after a record, set `start` to its `offset` + 1, or to its `logical_time` + 1 for a pattern.
+
+        With `deletions`, a pattern subscription also raises `Skipped` when unread records are deleted by a purge
+        or by a topic's own limits.
         """
         if key is None:
             warn_of_results(topic)

@@ -44,8 +44,8 @@ class Progress(TypedDict):
 
 
 class StepSummary(TypedDict):
-    """A summary of a step, a wait, or a join (a wait for child jobs). The state `early` means that a signal arrived
-    before the job began to wait for it.
+    """A summary of a step, which can also be waiting for a signal or for child jobs. The state `early` means that
+    the signal arrived before the job began to wait for it.
     """
 
     name: str

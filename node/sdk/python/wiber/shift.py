@@ -138,9 +138,9 @@ class Shift:
             return {}
 
     async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped, if its job holds a key or a unique name. Reporting the job's
-        outcome earlier would release that key or name, and the next job would start while this handler still
-        runs.
+        """Waits for an unstoppable handler to end, if its job holds a key or a unique name. Reporting the job's
+        outcome releases that key or name, so an earlier report would let the next job start while this handler
+        still runs.
         """
         if not await excludes_others(self.cluster, lease.job):
             return
@@ -227,8 +227,8 @@ class Shift:
             log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
 
     async def _take_turns(self, prepared: str) -> None:
-        """Joins the queue, and rejoins it after each rest. A rest is a pause that lets other queues use the child
-        processes (see `turns.py`). `is_joined` stays true while the worker rests or rejoins.
+        """Joins the queue, and rejoins it after each pause in which other queues use the child processes (see
+        `turns.py`). `is_joined` stays true throughout.
         """
         try:
             await self._be_member(prepared, False)

@@ -73,8 +73,8 @@ export async function reportCrashes(context: WorkerContext, queue: string): Prom
 
 async function nextCrashed(context: WorkerContext, cluster: Asker, queue: string): Promise<Crashed | null> {
   await loadMaxDeliveries(context, cluster, queue);
-  // Mark `CRASHED` as a read, so that after a failure the client need not have the cluster revoke the connection. This
-  // is safe: the command only asks for a crashed job, and a lost or repeated answer does no harm.
+  // Mark `CRASHED` as a read. A failed write makes the client ask the cluster to revoke the connection, which is
+  // needless here: `CRASHED` only asks for a crashed job, and a lost or repeated answer does no harm.
   return context.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 

@@ -46,8 +46,8 @@ const workersTakingSignals = () => [...running].filter((worker) => worker.takesS
  * Returns whether `listener` is an exit hook such as `signal-exit`. Inspects the listener's source code, because
  * exit hooks have nothing else in common.
  *
- * The library must not mistake a hook for the program's own listener, or the process would never end. The library
- * would leave ending it to the hook, but a hook ends the process only if it is the signal's sole listener.
+ * If the library mistook a hook for the program's own listener, the process would never end. The library would wait
+ * for the hook to end it, but a hook does so only as the signal's sole listener.
  */
 function isExitHook(listener: object): boolean {
   return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
@@ -63,12 +63,12 @@ function onSignal(signal: NodeJS.Signals): void {
     if (workersTakingSignals().length === 0) stopListeningAndReraise(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
-    // A further signal has arrived during the shutdown, and the program has no listener of its own. So the library
-    // takes over ending the process. This happens with frameworks such as NestJS, which clean up, remove their
-    // listener, and raise the signal again.
+    // Another signal has arrived during the shutdown, and the program no longer listens for it. Frameworks such as
+    // NestJS cause this: they clean up, remove their listener, and raise the signal again.
     //
-    // If the library had already taken over, let the signal kill the process. Exception: a signal within
-    // `DUPLICATE_SIGNAL_MS` of the first is ignored as a duplicate.
+    // The first time, make the library exit the process after the shutdown. If it is already set to do so, let the
+    // signal kill the process now. Ignore a duplicate, which arrives within `DUPLICATE_SIGNAL_MS` of the original
+    // signal.
     if (!shutdown.exits) shutdown.exits = true;
     else if (performance.now() - shutdown.beganMs > DUPLICATE_SIGNAL_MS) stopListeningAndReraise(signal);
   }

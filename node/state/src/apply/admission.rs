@@ -21,18 +21,18 @@ use crate::{
     ids::{content_hash, without_trace},
 };
 
-/// Identifies the running job that has sent an atomic batch, as part of its acknowledgement or of a step. New jobs in
-/// the batch are allowed to reuse this job's unique name.
+/// The running job that has sent an atomic batch, together with its acknowledgement or with a step. New jobs in the
+/// batch are allowed to reuse this job's unique name.
 #[derive(Clone, Copy)]
 pub(super) struct SendingJob<'a> {
     pub queue: &'a str,
     pub offset: u64,
-    /// Whether the batch ends the sending job. If not, a new job with the same unique name must wait until the sending
-    /// job ends.
+    /// Whether the batch also ends the job that sent it. If not, a new job with the same unique name has to wait for
+    /// that job to end.
     pub ends: bool,
 }
 
-/// The capacity that an atomic batch needs so far: for each limit, the total over the records that are already checked.
+/// The capacity that an atomic batch needs under each limit, summed over the records checked so far.
 #[derive(Default)]
 pub(super) struct NeededCapacity<'a> {
     /// Whether an atomic batch is being checked, rather than a single record.
@@ -43,18 +43,18 @@ pub(super) struct NeededCapacity<'a> {
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
-    /// How many existing jobs the batch will replace. `freed_delayed` counts the delayed ones. `cancelled` is an upper
-    /// bound for the others.
+    /// The number of delayed jobs that the batch will replace. The next field, `cancelled`, is an upper bound for the
+    /// other jobs that it will replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
     pub(super) author: Option<SendingJob<'a>>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
-    /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. There, a new record
-    /// can free space by replacing an older record of its key. The set prevents counting that space twice if the batch
-    /// repeats a key.
+    /// The `(topic, key)` pairs that the batch has written so far to topics with `keep_per_key`. In such a topic, a new
+    /// record can free space by replacing an older one. This set keeps a repeated key from counting that space twice.
     keys: BTreeSet<(&'a str, &'a str)>,
-    /// The number of messages that each subject will have. Used only if the stream refuses messages for a full subject.
+    /// How many messages each subject will have after the batch. Filled only if the stream refuses new messages once a
+    /// subject is full.
     pub(super) subjects: BTreeMap<&'a str, u64>,
 }
 
@@ -74,9 +74,11 @@ impl NeededCapacity<'_> {
 }
 
 impl State {
-    /// Checks an atomic batch. Returns `None` to store all its records, or else the outcome of each refused record. All
-    /// expected offsets refer to the state before the batch. A duplicate job does not fail the batch. Records for which
-    /// `is_optional` is true are not checked against the limits.
+    /// Checks an atomic batch. Returns `None` if all its records can be stored, or else the outcome of each refused
+    /// record.
+    ///
+    /// Expected offsets are compared with the state before the batch. A duplicate job does not fail the batch. Records
+    /// that `is_optional` accepts are exempt from the limits.
     pub(super) fn batch_refusal<'a>(
         &self,
         records: impl IntoIterator<Item = &'a Record>,
@@ -141,9 +143,8 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // Refuse to release a delayed job that is on hold, waiting for another job with the same unique name. That
-            // happens in a race: the leader found this job due, but before the release was applied, the other job was
-            // retried and took the name back.
+            // Do not release a delayed job that is waiting for another job with the same unique name. This happens in a
+            // race: after the leader found this job due, the other job was retried and took the name back.
             let is_held = |due| due == DueTime::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))
@@ -187,9 +188,8 @@ impl State {
 
     /// Returns the outcome for a record whose id is already in the dedup window, or `None` for a new id.
     ///
-    /// From log format 4 on, messages are compared without their trace headers, but older entries were stored with
-    /// them. So this first compares the record as it is. If that gives a conflict, it compares the record's
-    /// `dedup_form`, which has no trace headers from format 4 on.
+    /// The window's entries include trace headers only if they were stored before log format 4. So this first compares
+    /// the record as it is, and after a conflict tries again with its `dedup_form`.
     pub(super) fn duplicate_outcome(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_duplicate_outcome(record, topic)? {
             PublishOutcome::Conflict => self.exact_duplicate_outcome(&self.dedup_form(record), topic),
@@ -225,8 +225,8 @@ impl State {
             .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
-    /// Returns whether `record` is *light*, that is, cheap to track (see [`crate::Row::is_light`]). The cluster limits
-    /// the number of records with a key or a time to live. For that limit, all light records of one key count as one.
+    /// Returns whether `record` is cheap to track (see [`crate::Row::is_light`]). All such *light* records of one key
+    /// count as one towards the cluster's limit on records with a key or a time to live.
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
         let is_subject =

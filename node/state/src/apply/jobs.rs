@@ -1,18 +1,20 @@
-//! Keeps the cards of jobs (`crate::jobs`) up to date. This file applies the events that a queue's group reports.
-//! `number` identifies the *register* that holds a queue's cards, and a *slot* is the position of one card.
+//! Keeps each job's stored state (`crate::jobs`) up to date. This file applies the events that a queue's consumer group
+//! reports.
+//!
+//! In the code, `card` is one job's state, `number` identifies its queue, and `slot` is its position within that queue.
 //!
 //! | file | rules for |
 //! |---|---|
 //! | `jobs/enqueue.rs` | new jobs, duplicates and replacements |
 //! | `jobs/names.rs` | which job holds a unique name |
 //! | `jobs/crashes.rs` | jobs that have died without an answer |
-//! | `jobs/figures.rs` | the figures for each name of job |
+//! | `jobs/figures.rs` | the statistics for each job name |
 //! | `jobs/notes.rs` | results and errors |
 //! | `jobs/steps.rs` | steps, waits, signals and progress |
-//! | `jobs/children.rs` | joins, and what the end of a parent does to its children |
+//! | `jobs/children.rs` | waiting for child jobs, and what the end of a parent does to its children |
 //! | `jobs/retries.rs` | what the retry of a parent does to its children |
 //! | `jobs/steering.rs` | retrying and cancelling |
-//! | `jobs/restore.rs` | the notes and joins of a queue that comes back from a backup |
+//! | `jobs/restore.rs` | restoring results, errors and lists of child jobs from a backup |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
 mod check;
@@ -181,8 +183,8 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_attempt(AttemptOutcome::WorkerLost, date_ms);
-            // Trim the history to `MAX_KEPT_ATTEMPTS` first and add the new attempt afterwards, so it can hold one too
-            // many. The new attempt is withdrawn if the job is never sent, and a full history must then remain.
+            // Trim before adding the new attempt, so the history can exceed `MAX_KEPT_ATTEMPTS` by one. That way, the
+            // history is still full if the job is never sent and the new attempt is withdrawn.
             oldest = (card.runs.len() > Card::MAX_KEPT_ATTEMPTS).then(|| card.runs.remove(1));
             card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),
@@ -199,12 +201,11 @@ impl State {
         card
     }
 
-    /// Takes back a new delivery if the job must not run on that worker. The worker never sees the delivery, because
-    /// nodes send jobs only after the log entry is fully applied.
+    /// Takes back a new delivery if the job is about to be cancelled with its parent, or if it has steps and the worker
+    /// does not support them. The consumer group cannot check this itself, because it knows nothing of parents and
+    /// steps.
     ///
-    /// There are two cases: the job is about to be cancelled with its parent, or it has steps and the worker does not
-    /// support steps. The consumer group cannot check these itself, because parents and steps are known only to the
-    /// job's stored state (`card`).
+    /// The worker never sees the delivery, because nodes send jobs only after the log entry is fully applied.
     fn withdraw_invalid_delivery(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
             self.consumers.withdraw_and_cancel(
@@ -323,8 +324,8 @@ impl State {
         if let Some(link) = card.parent.filter(|link| link.is_kept) {
             self.record_child_end_time(link.join);
         }
-        // An ended child job stays stored for its parent, which needs only the result. So once half of `MAX_OPEN_STEPS`
-        // is in use, drop the child's steps to make room for those of unfinished jobs.
+        // An ended child job stays stored, but its parent needs only its result. So drop the child's steps if more than
+        // half of `MAX_OPEN_STEPS` is in use, to make room for unfinished jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);

@@ -21,8 +21,8 @@ use crate::{
     topic::{Keys, Purge},
 };
 
-/// The dedup window stores the ids of topic changes under this scope. Unlike message ids, these ids survive the topic's
-/// deletion. So a late retry of a delete request cannot delete a new topic with the same name.
+/// The namespace, within the dedup window, for the ids of requests that change a topic. Unlike message ids, these ids
+/// outlive the topic. So a late retry of a delete request cannot delete a new topic with the same name.
 const TOPIC_CHANGE_DEDUP_SCOPE: u64 = u64::MAX;
 
 impl State {
@@ -192,9 +192,10 @@ impl State {
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
-    /// Returns the key under which the dedup window remembers that the message `id` was cancelled: a placeholder
-    /// record, and the topic's scope for ids. The placeholder's id contains a space, so it cannot collide with a
-    /// message id.
+    /// Returns the key under which the dedup window remembers that the message `id` was cancelled.
+    ///
+    /// The key is a dummy record plus the topic's id scope. The dummy's id contains a space, so it cannot collide with
+    /// a real message id.
     fn cancellation_dedup_key(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),

@@ -18,8 +18,8 @@ const MAX_RETRYING: u64 = 2_000_000;
 /// The bucket width of the histogram that ranks groups by their number of retrying jobs. Numbers below `BUCKET_WIDTH`
 /// have finer buckets, one for each power of two.
 const BUCKET_WIDTH: u64 = 1_024;
-/// Limit on the total size of the error texts of pending jobs. At the limit, a new text is kept only if a dead letter
-/// needs it, or if its consumer's texts total less than `ASSURED_ERROR_BYTES`.
+/// Limit on the total size of pending jobs' error texts. At the limit, new texts are dropped. A text is still kept if a
+/// dead letter needs it, or if its consumer stores less than `ASSURED_ERROR_BYTES` of them.
 const MAX_ERROR_BYTES: u64 = 16 << 20;
 const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
@@ -46,10 +46,11 @@ pub(crate) struct TotalLimitUsage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SharedCapacity {
     pending: u64,
-    /// The limit of retrying jobs for each group. A group that reaches it delivers only retries, and no new jobs.
+    /// The maximum number of jobs that may await a retry in one group. At this limit, the group delivers only retries,
+    /// and no new jobs.
     retrying: u64,
-    /// Whether lanes with few retrying jobs are exempt from the `retrying` limit, and keep delivering when their group
-    /// reaches it.
+    /// Whether a lane (sub-queue) with few retrying jobs keeps delivering after its group has reached the `retrying`
+    /// limit.
     spares_lanes: bool,
     has_error_bytes: bool,
 }

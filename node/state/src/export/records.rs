@@ -59,7 +59,7 @@ struct Writer<'a, C> {
     token: u64,
     next: u64,
     shift: TimeShift,
-    /// Maps each join's id in the backup to its id in the restored data.
+    /// Maps the id of each list of child jobs in the backup to its id in the restored data.
     joins: BTreeMap<u64, u64>,
     batch: Vec<Record>,
     batch_bytes: usize,
@@ -126,8 +126,8 @@ impl Export {
             state.jobs.joins.iter().filter(|(_, join)| {
                 join.phase != ParentPhase::Removed && queues.contains_key(&join.parent.0)
             });
-        // Each restored join (a parent's wait for its child jobs) gets a new id. Set the highest bit, so that these ids
-        // cannot collide with ordinary ones, which are log positions.
+        // Each restored list of child jobs gets a new id. Set the highest bit, so that these ids cannot collide with
+        // ordinary ones, which are log positions.
         let first_id = 1 << 63 | begun.log_index << 24;
         let mut writer = Writer {
             export: self,
@@ -302,8 +302,8 @@ impl<C: RestoreIo> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds the restore records for one job: first its stored state, `card`, then the extra records that belong to the
-    /// job. The callback `carrying` wraps the packed state in a record.
+    /// Adds the records that restore one job: first the job's stored state (`card`), then its extra records. `carrying`
+    /// turns the encoded state into a record.
     fn add_card(
         &mut self,
         queue: &Arc<str>,

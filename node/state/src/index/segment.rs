@@ -79,8 +79,8 @@ pub(crate) struct GrowingSegment {
     /// The part of `bytes` that counts towards the cluster's `retention` limit: the bytes of topics without settings of
     /// their own.
     pub retained_bytes: u64,
-    /// How far log cleaning had got when this segment began: the index of the first log entry whose still-needed
-    /// records were not yet copied.
+    /// The progress of log cleaning when this segment began: the index of the first entry whose live records it had not
+    /// copied yet.
     pub uncleaned: u64,
     /// Whether the newest entry is a *seal* entry. The leader appends a seal entry to end the segment before it is
     /// full.
@@ -160,8 +160,8 @@ impl GrowingSegment {
         Some(self.first_index + beyond.checked_sub(1)? as u64)
     }
 
-    /// Encodes the tables of the segment. `runs` yields `(first offset, log index)` for each *run*, which is the
-    /// records of one topic in one log entry.
+    /// Encodes the tables of the segment. A *run* is the records of one topic in one log entry, and `runs` yields
+    /// `(first offset, log index)` for each.
     pub(crate) fn tables(&self, runs: impl ExactSizeIterator<Item = (u32, u64)>) -> Tables {
         let size = self.lamport_before.len() * NOTE_BYTES
             + self.rejected.len() * REJECTED_BYTES

@@ -1,8 +1,7 @@
-//! Defines the *card*, the details that are stored for one job: its id, attempts and steps, and how it ended. The cards
-//! of one queue are held in a *register*.
+//! Defines `Card`, the details that are stored for one job: its id, attempts and steps, and how it ended. Each queue
+//! keeps its jobs' details in a store called a *register*.
 //!
-//! A card does not say whether an unfinished job is waiting, running or retrying. The queue's consumer group stores
-//! that.
+//! Whether an unfinished job is waiting, running or retrying is not stored here, but in the queue's consumer group.
 
 use wiber_protocol::{
     codec::Compact,
@@ -21,8 +20,8 @@ use crate::delayed::DueTime;
 /// The id, state and result of an ended job are kept for at least this long.
 const MIN_KEEP_MS: u64 = 60_000;
 
-/// The position under which a job's details are stored in its queue, normally the job's offset. A delayed job has no
-/// offset yet, so it gets a `Delayed` number. When the delay ends, its details move to `Offset`.
+/// The key under which a queue stores a job's details: normally the job's offset. A delayed job has no offset yet, so
+/// it uses a `Delayed` number until its delay ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Slot {
     Offset(u64),
@@ -44,8 +43,8 @@ pub(crate) struct Card {
     pub keep_result_ms: u64,
     pub runs: Vec<StoredAttempt>,
     pub end: Option<JobEnd>,
-    /// Set when a delayed job becomes due and receives its offset. Holds the number that the job had while it was
-    /// delayed (see `Slot::Delayed`), and the milliseconds since its enqueue.
+    /// Set when a delayed job becomes due: `(the job's number while it was delayed, milliseconds since it was
+    /// enqueued)`. See `Slot::Delayed`.
     pub release: Option<(u64, u64)>,
     pub claim: Option<UniqueClaim>,
     /// The offset of the job's newest dead letter.
@@ -87,7 +86,7 @@ pub(crate) struct JobEnd {
 /// The details of a job's cancellation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Cancellation {
-    /// The job was cancelled with no further details, or it was not cancelled at all.
+    /// The job was not cancelled, or its cancellation has no special details.
     #[default]
     Plain,
     /// A newer job replaced this job before it started. The value is the newer job's id.
@@ -105,13 +104,13 @@ impl Cancellation {
     }
 }
 
-/// Marks a job that died of a crash or timeout, until the application has been told. For that, a worker takes the dead
-/// job and reports the death to its application.
+/// Marks a job that died of a crash or timeout, and whose death the application has yet to hear of. A worker fetches
+/// the marked job and tells the application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CrashMark {
     /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
-    /// The earliest time, by the replicated clock, at which another worker can take the job to report its death.
+    /// The earliest time, by the replicated clock, at which another worker can be asked to report this job's death.
     pub due_ms: u64,
 }
 
@@ -140,7 +139,8 @@ pub(crate) struct UniqueClaim {
     /// When the job was enqueued, by the replicated clock. A job that replaces another job inherits the replaced job's
     /// value.
     pub series_ms: u64,
-    /// From this time on, a new job with the same unique name no longer replaces this job, as if this job had started.
+    /// From this time on, a new job with the same unique name can no longer replace this job, even if this job has not
+    /// started.
     pub deadline_ms: Option<u64>,
     /// Set while the job waits for an earlier job with the same unique name to end. The value is the time at which the
     /// job would otherwise be due.
@@ -159,8 +159,8 @@ wire! { Compact:
     enum DueTime { 0 => ClockMs(ms), 1 => ClusterUs(us) }
 }
 
-/// Hashes a job's unique name or key, together with `number`, which identifies its queue's store of job details. The
-/// hash has 128 bits, so nobody can make two names collide.
+/// Hashes a job's unique name or key, together with the queue's `number`. The hash has 128 bits, so nobody can make two
+/// names collide.
 pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
     let hash = blake3::hash(text.as_bytes());
     let words = hash.as_bytes().as_chunks().0;
@@ -171,8 +171,8 @@ pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
 }
 
 impl Slot {
-    /// Returns the *serial* (identifying number) of a job that was first stored at this position. The serial is even
-    /// for `Slot::Offset` and odd for `Slot::Delayed`, so the two kinds never collide.
+    /// Returns the number that identifies a job first stored at this position. The number is even for `Slot::Offset`
+    /// and odd for `Slot::Delayed`, so the two kinds never collide.
     pub(crate) fn serial(self) -> u64 {
         serial_at(self.number()) + u64::from(self.offset().is_none())
     }
@@ -207,8 +207,8 @@ impl Card {
     /// The maximum number of attempts that are stored for a job: the first one and the last ten.
     pub(crate) const MAX_KEPT_ATTEMPTS: usize = 11;
 
-    /// Returns a card for a job that was stored before its queue began to keep cards. The job's id and headers are
-    /// unknown.
+    /// Returns placeholder details for a job that was stored before its queue began to keep job details. The job's id
+    /// and headers are unknown.
     pub(crate) fn for_older_job(date_ms: u64) -> Self {
         Self {
             enqueued_ms: date_ms,
@@ -239,7 +239,7 @@ impl Card {
         (end.state != JobState::Dead && !is_needed).then_some(end.clock_ms)
     }
 
-    /// Returns when these details of the job are removed. They stay longer if the job's data is not deleted by then.
+    /// Returns when the job's details expire. They are kept longer if the job's data still exists then.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         Some(
             self.finished_ms()?
@@ -272,9 +272,10 @@ impl Card {
         date_ms.saturating_sub(self.enqueued_ms)
     }
 
-    /// Records how the last attempt ended. Returns `(outcome, duration in milliseconds)`, or `None` if an outcome was
-    /// already recorded. In that case, only a worker's late answer, for example after a timeout, overwrites the earlier
-    /// outcome.
+    /// Stores how the last attempt ended, and returns `(outcome, duration in milliseconds)`.
+    ///
+    /// Returns `None` if the attempt already has an outcome. That outcome is overwritten only by a worker's late
+    /// answer, for example after a timeout.
     pub(crate) fn end_attempt(
         &mut self,
         outcome: AttemptOutcome,

@@ -29,8 +29,8 @@ use crate::{
 /// A row is removed after this time without a job. It is more than a day, so that a nightly job keeps its row.
 const ROW_EXPIRY_MS: u64 = 26 * 3_600_000;
 
-/// The key of a row of statistics: `(queue number, job name)`. Unnamed jobs have the empty name. Once the row limits
-/// are reached, all further names of a queue share the row with the name `None`.
+/// The key of a row of statistics: `(queue number, job name)`. Unnamed jobs use the empty name. When no more rows are
+/// allowed, a queue's new job names all share one row, whose name is `None`.
 pub(crate) type RowKey = (u64, Option<Arc<str>>);
 
 #[derive(Clone, Debug, Default)]

@@ -39,8 +39,8 @@ pub(super) struct BlockEntry {
 }
 
 impl Head {
-    /// Picks the blocks that contain the frames of this recording, lists them in `self.blocks`, and returns their
-    /// contents. Counting through all frames of `blocks`, the recording begins at number `first`.
+    /// Picks the blocks that contain this recording's frames, lists them in `self.blocks`, and returns their contents.
+    /// `first` is the index of the recording's first frame among all frames in `blocks`.
     pub(super) fn select_blocks<B>(
         &mut self,
         first: usize,
@@ -59,7 +59,7 @@ impl Head {
     }
 }
 
-/// A recording file that is not yet joined into bytes. It shares its compressed blocks with the recorder.
+/// The contents of a recording file, still in separate compressed blocks. The blocks are shared with the recorder.
 pub struct SavedRecording {
     pub head: Vec<u8>,
     pub blocks: Vec<Arc<[u8]>>,

@@ -14,9 +14,8 @@ use crate::words::as_float;
 pub(super) const MIN_ATTEMPTS: u64 = 5;
 /// The mean run time must change by at least this factor to count as a new level.
 pub(super) const MIN_LEVEL_RATIO: f64 = 1.5;
-/// How far the mean run time must change to count as a new level, in standard errors. The threshold is high because
-/// every possible time of a change is tested for every job name, and so many tests would otherwise give false
-/// positives.
+/// A change in the mean run time counts only if it is at least this many standard errors. The threshold is high to
+/// avoid false positives: the search runs many tests, one for each job name and point in time.
 const MIN_STANDARD_ERRORS: f64 = 4.0;
 /// The standard deviation is assumed to be at least this fraction of the mean. With only a few attempts, the measured
 /// deviation can be too small by chance.
@@ -88,9 +87,8 @@ impl Level {
         self.sample_without_outliers().mean()
     }
 
-    /// Returns the statistics of the attempts in this level, a stretch of time with a steady run time. Leaves out its
-    /// first and its last time bucket if they are outliers, because they can contain attempts from before or after the
-    /// stretch.
+    /// Returns the statistics of this level (a period in which the run time was steady). Omits the first and last time
+    /// buckets if they are outliers, because they can include attempts from outside the period.
     pub(super) fn sample_without_outliers(&self) -> Sample {
         let mut kept = self.all;
         for edge in [self.last.sample, self.first.sample] {

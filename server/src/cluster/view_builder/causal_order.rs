@@ -33,9 +33,8 @@ struct OrderedEvent {
 pub(super) struct CausalOrder(VecDeque<OrderedEvent>);
 
 impl CausalOrder {
-    /// Returns the key by which an election step is sorted. Normally this is the step's time, `at_us`. If that would
-    /// put the step out of order by term and phase, the key is shifted to lie after all earlier steps and before all
-    /// later ones.
+    /// Returns the sort key of an election step, normally its time `at_us`. If the time contradicts the order by term
+    /// and phase, the key is shifted to fit that order.
     pub(super) fn assign_sort_key(
         &mut self,
         cluster: Option<ClusterId>,

@@ -1,5 +1,5 @@
-//! The routes for the handler of a running job: store a step, wait for a signal or for child jobs, and report progress.
-//! Each needs the job's receipt. The route that sends a signal is also here.
+//! The routes that a running job's handler calls, each with the job's receipt. They store a step, report progress, or
+//! wait for a signal or for child jobs. This module also has the route that sends a signal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -149,8 +149,8 @@ impl Handler {
 #[derive(Serialize, JsonSchema)]
 struct StepAnswer {
     status: Stepped,
-    /// The step's stored outcome. Present if the step was stored earlier (status `known`), or if it is a wait that has
-    /// ended.
+    /// The step's stored outcome. Present if the step was stored earlier (status `known`), or if the step was waiting
+    /// for something and has finished waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<JobStep>,
 }

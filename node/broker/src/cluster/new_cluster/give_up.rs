@@ -73,9 +73,9 @@ pub(super) fn truncate_intact_log(
     let (log, _) = Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver))?;
     let limits = StateLimits::default();
     let state = index::open(folder.index_dir(), disk.clone(), options.stamp, limits, &log)?.state;
-    // The entries up to `needed` must stay, for two reasons. The node cannot go back before `cut`, because it keeps
-    // neither the log nor a state from before that point. And the entries up to `cut_entry` hold the only copies of the
-    // records that log cleaning has moved.
+    // The entries up to `needed` must stay. The node cannot roll back past `cut`, because it has no log or state from
+    // before that point. It also needs the entries up to `cut_entry`, which hold the only copies of the records that
+    // log cleaning moved.
     let cut = state.upkeep.cut.map(|cut| cut.index);
     let needed = state.upkeep.cut_entry.max(cut).unwrap_or(0);
     if from <= needed {

@@ -158,8 +158,8 @@ impl Handlers {
         }
         match request {
             Request::Heartbeat(append) => heartbeat(replica, append, from).await,
-            // Deny the vote if the candidate lacks an entry that is known to be committed, even if this node lacks it
-            // too.
+            // Deny the vote if the candidate lacks an entry that is known to be committed. It does not matter whether
+            // this node has that entry.
             Request::Vote(vote) if replica.histories.should_deny_vote(vote.last) => {
                 Ok(Response::Vote(vote_denial(replica, own_vote)))
             }
@@ -272,9 +272,8 @@ async fn reserve_snapshot_space(replica: &Replica, size_bytes: u64, may_borrow: 
         }
     };
     let reserved = reserve().await;
-    // If the disk had too little space, try again after releasing the space that the node keeps for emergencies. Skip
-    // this if that reserve is unused but smaller than the snapshot: the snapshot still would not fit, and other
-    // programs could take the released space.
+    // If the disk had too little space, release the node's emergency reserve and try again. Do not release an intact
+    // reserve that is smaller than the snapshot: that would not help, and other programs could take the space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;

@@ -4,9 +4,8 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// If the leader has been silent for this many election timeouts, the log message names an outage as the election's
-/// cause. A node starts its first election much sooner, after the leader's lease plus one timeout. So a silence this
-/// long means that earlier elections found no majority.
+/// After the leader has been silent for this many election timeouts, an election is logged as caused by an outage. The
+/// first election starts much sooner, so such a long silence means that earlier elections found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node is a candidate in `term`. `last_leader` is `(id, term)` of the last leader known to this node.

@@ -1,8 +1,8 @@
 //! Decides who is allowed to cancel or replace a delayed message.
 //!
-//! The user's right can depend on the message's subject or owner. The node then reads the message to check the right,
-//! and refuses an unknown id. But another message can reuse the id between this check and the commit. So from log
-//! format 6 on, the cancellation record identifies the checked message, and `apply` cancels only that message.
+//! If the permission depends on the message's subject or owner, the node reads the message first, and refuses an
+//! unknown id. A different message could take over the id between this check and the commit. So from log format 6 on,
+//! the cancellation names the exact message that was checked, and `apply` cancels no other.
 
 use wiber_protocol::{
     job::FLOWS_FORMAT,
@@ -31,8 +31,8 @@ pub struct CancelPermission<'a> {
 }
 
 impl CancelPermission<'_> {
-    /// Returns whether [`Writer::cancel`] reads the message to check the user's right. If so, the caller must first
-    /// wait for the results of its earlier publishes, because one of them could store that message.
+    /// Returns whether [`Writer::cancel`] must read the message to check the user's permission. If so, the caller must
+    /// first wait for its earlier publishes to finish, because the message could be one of them.
     pub fn reads_message(&self) -> bool {
         matches!(self.reads, Ok(true))
     }
@@ -56,8 +56,8 @@ impl Session {
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
-        // If this request repeats an earlier one, skip the checks and return a condition that matches no message. A
-        // repeated request must cancel nothing; it only gets the answer of its first attempt.
+        // A repeated request must cancel nothing, and only get the answer of its first attempt. So skip the checks, and
+        // return a condition that matches no message.
         let origin = if replica.state.read().is_repeated_change(&record) {
             None
         } else {
@@ -73,8 +73,9 @@ impl Session {
         Ok(Some(Cancellable::At { log_index, ordinal }))
     }
 
-    /// Returns whose jobs this user is allowed to replace by enqueuing a job with the name `unique`. Replacing another
-    /// user's job requires the right to manage `queue`. With `only_own`, another user's delayed job is never replaced.
+    /// Decides which existing jobs this user can replace by enqueuing a job with the unique name `unique`. Replacing
+    /// another user's job requires the right to manage `queue`. With `only_own`, another user's delayed job is never
+    /// replaced.
     pub(super) async fn replaceable_jobs(
         &self,
         queue: &str,

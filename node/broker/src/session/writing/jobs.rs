@@ -39,8 +39,8 @@ pub struct JobResult {
     /// Where to store the result in the topic `results.<queue>`. Set only if the job's producer expects the result
     /// there.
     address: Option<ResultOwner>,
-    /// Whether this is a child job's result that was copied for its parent. The original is a message that the worker
-    /// sent to `results.<queue>`. A copy is stored even if it is empty.
+    /// Whether this is a copy of a child job's result, made for its parent from the worker's message to
+    /// `results.<queue>`. A copy is stored even if it is empty.
     is_copy: bool,
 }
 
@@ -181,8 +181,8 @@ impl Writer {
         })
     }
 
-    /// Validates a worker's report that a job is done, and builds the `Finish` that carries the job's result. Pass the
-    /// `Finish` to [`Self::acknowledge`] or [`Self::publish_all`].
+    /// Validates a worker's report that a job is done. Returns a `Finish` with the job's result, to pass to
+    /// [`Self::acknowledge`] or [`Self::publish_all`].
     pub async fn build_done_finish(&mut self, command: DoneCommand) -> Result<Finish, WriteError> {
         let mut finish = self
             .check_finish((&command.queue, QUEUE_GROUP), command.receipt)
@@ -246,15 +246,15 @@ impl Writer {
         self.add_result(finish);
     }
 
-    /// Adds the records for a failed attempt to this writer: the worker's answer, and a note with the error.
+    /// Adds the records for a failed attempt to this writer: the worker's answer, and a hidden record with the error.
     pub async fn fail(&mut self, command: FailCommand, join: Option<String>) -> Result<(), WriteError> {
         let (key, receipt) = self
             .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
-        // `join` names the wait for child jobs that made this attempt fail. Attach it to the error only from
-        // `FLOWS_FORMAT` on. Before that format, the leader might run an older release, which counts the name towards
-        // the error's size. On a full disk, it could then refuse the error as too large.
+        // If waiting for child jobs made this attempt fail, `join` names that step. Attach the name to the error only
+        // from `FLOWS_FORMAT` on. An older leader would count the name towards the error's size, and on a full disk
+        // could refuse the error as too large.
         let format = self.session.log_format().await?;
         let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
@@ -265,10 +265,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the job's result as a record in a hidden topic (a *note*).
+    /// Adds the job's result as a record in a hidden topic.
     ///
-    /// An empty result is skipped, with two exceptions: the producer expects it in `results.<queue>`, or it is a copy
-    /// for the job's parent.
+    /// Skips an empty result, unless the producer expects it in `results.<queue>` or the result is a copy made for the
+    /// job's parent.
     pub(super) fn add_result(
         &mut self,
         Finish {

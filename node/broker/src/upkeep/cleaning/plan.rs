@@ -8,9 +8,8 @@ use wiber_state::LogUsage;
 const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const EMERGENCY_COPIES_PER_DEAD_BYTE: u64 = 100;
-/// The minimum amount of log that one round of cleaning covers, as a multiple of the snapshot's size. Every round ends
-/// by writing a snapshot, so smaller rounds would cost too much. A round is smaller only if less of the log is worth
-/// cleaning.
+/// A round of cleaning covers at least this many times the snapshot's size, if that much of the log is worth cleaning.
+/// Every round ends by writing a snapshot, so smaller rounds would cost too much.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
 /// The next step of cleaning.
@@ -51,12 +50,12 @@ pub(crate) fn is_worth_emergency_cleaning(usage: LogUsage, least_bytes: u64) -> 
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / EMERGENCY_COPIES_PER_DEAD_BYTE)
 }
 
-/// Chooses what to clean on a nearly full disk: returns the last index of the shortest prefix of the log that
-/// `is_worth` accepts. `files` lists `(first index, size)` of each log file.
+/// Chooses what to clean on a nearly full disk: the shortest prefix of the log that `is_worth` accepts. Returns the
+/// prefix's last index. `files` lists `(first index, size)` of each log file.
 ///
-/// `purged_bytes` is the space that already deleted entries still occupy in the first file. It counts as a gain only if
-/// the prefix ends at a file boundary or covers all segments. A prefix that ends inside a file would waste space in the
-/// same way again.
+/// `purged_bytes` is the space that deleted entries still occupy in the first file. A prefix that ends inside a file
+/// would leave such waste behind again. So this space counts as freed only if the prefix ends at a file boundary or
+/// covers all segments.
 pub(crate) fn plan_emergency_cleaning(
     segments: &[(u64, LogUsage)],
     files: &[(u64, u64)],

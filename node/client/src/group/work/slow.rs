@@ -54,9 +54,9 @@ impl Group {
                 None
             });
             let wait = left();
-            // Release the permit `turn` soon, because other pulls might be waiting for it. On a shared connection, it
-            // is released after the first request, so that request must not wait for jobs. On a connection of its own,
-            // the pull releases it at once.
+            // Other pulls might be waiting for the permit `turn`, so release it soon. A pull on a shared connection
+            // holds it during its first request, so that request must not wait for jobs. A pull on its own connection
+            // releases it at once.
             let asked = |is_shared| {
                 if is_shared {
                     Duration::ZERO
@@ -136,8 +136,7 @@ impl Group {
         self.redrive_or_drop(false, letters, 0..u64::MAX).await
     }
 
-    /// Unblocks the keys that are blocked (parked) by a dead letter which has since been deleted. Dropping
-    /// [`Letters::All`] also unblocks them.
+    /// Unblocks each key whose blocking dead letter has been deleted. Dropping [`Letters::All`] does this too.
     pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
         self.redrive_or_drop(false, Letters::All, 1..1).await
     }
@@ -217,9 +216,8 @@ impl Group {
             let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(at);
             let fits = |wire: &Wire| wire.puller.is_none() || self.client.worker.is_some();
-            // Only pulls reuse spare connections. A spare connection might have been closed while it was idle. The
-            // client cannot distinguish a request on such a connection from a request whose answer was lost. Only a
-            // pull can safely be repeated in that case.
+            // Only pulls reuse spare connections, because only a pull is safe to repeat. A spare connection might have
+            // been closed while idle, and the client could then not tell whether its request had been carried out.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node, ConnectionPurpose::Changes).await {
@@ -261,9 +259,9 @@ impl Group {
 
     /// Sends a command. Returns the records of the answer, and its last line.
     ///
-    /// Fails if `give_up` completes before the answer begins to arrive. After that, `give_up` is ignored: the answer
-    /// might only be held up by this client's memory limit, and dropping it would cost each of its records a delivery
-    /// attempt.
+    /// Fails if `give_up` completes before the answer begins to arrive. Once the answer has begun, `give_up` is
+    /// ignored, because dropping the answer would waste a delivery attempt of each record. The answer might also be
+    /// slow only because of this client's memory limit.
     async fn exchange(
         &self,
         wire: &mut Wire,
@@ -289,8 +287,8 @@ impl Group {
             (self.client.inner.dialer.lost).mark_lost_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
-            // Skip the reply to the command that announced the worker's name, even if it is a refusal. An older node
-            // refuses that command, which is harmless. Any other cause of a refusal also makes the next command fail.
+            // Skip the reply to the command that announced the worker's name, even if it is a refusal. Older nodes do
+            // not know that command, which is harmless. If the refusal has another cause, the next command fails too.
             if std::mem::take(&mut introduces) {
                 wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;

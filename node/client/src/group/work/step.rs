@@ -1,8 +1,8 @@
-//! The requests that a running handler sends with its job's receipt: steps, waits for signals, lists of child jobs
-//! (joins), and progress (`docs/steps.md`).
+//! The requests that a running handler sends with its job's receipt (`docs/steps.md`). They store a step, report
+//! progress, or wait for a signal or for child jobs.
 //!
-//! The cluster identifies a step by its name and a child by its position, so a request whose answer was lost is simply
-//! sent again.
+//! A request whose answer was lost can simply be sent again, because the cluster identifies a step by its name and a
+//! child by its position.
 
 use std::time::Duration;
 
@@ -93,11 +93,10 @@ impl Step {
         )
     }
 
-    /// Creates a step that adds child jobs for this job to wait for (a *join*). Make each child with
-    /// [`crate::NewJob::to`].
+    /// Creates a step that starts child jobs and waits for them. Make each child with [`crate::NewJob::to`].
     ///
     /// One step carries up to 1,000 children, so send a longer list in several pieces. After the last piece, the job
-    /// sleeps until all children have ended. If the job runs again before it has got past the join, it must send the
+    /// sleeps until all children have ended. If the job runs again before it has finished waiting, it must send the
     /// same children again, starting at position 0.
     pub fn join(name: impl Into<String>, piece: Piece, children: impl IntoIterator<Item = Publish>) -> Self {
         Self::new(name, StepAction::Join(piece)).messages(children)
@@ -136,9 +135,11 @@ impl Step {
         self
     }
 
-    /// Lets the handler clean up before its job sleeps while holding a unique name or a key. A step that would put such
-    /// a job to sleep returns [`Stepped::Leaving`] instead. The handler should then clean up, and send the step again
-    /// without this option.
+    /// Gives the handler a chance to clean up before its job goes to sleep. Affects only jobs that hold a unique name
+    /// or a key.
+    ///
+    /// Instead of putting such a job to sleep, the step returns [`Stepped::Leaving`]. The handler should then clean up,
+    /// and send the step again without this option.
     ///
     /// Needs log format 6. Older nodes refuse the option.
     pub fn stay(mut self) -> Self {

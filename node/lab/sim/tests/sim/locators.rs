@@ -11,7 +11,8 @@ use wiber_state::mutant::{Mutant, set_active_mutant};
 
 const TOPICS: usize = 70;
 const ROUNDS: usize = 10;
-/// The time within which a node restarts and writes its locators, even after an error.
+/// How long a node is allowed to take to restart and rebuild its files of record positions (locators), even after an
+/// error.
 const LOCATOR_REBUILD_TIME: Duration = Duration::from_secs(15);
 /// Reading one topic must load at most this many bytes from disk when the record positions are indexed (by locators).
 /// For comparison, the log entries of one topic total about 70 KB.

@@ -85,8 +85,8 @@ pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
 
 /// Publishes about 1 MB per second in total, so that retention truncates the log every minute.
 pub(super) fn publish_for_retention(round: &Round<'_>) -> anyhow::Result<()> {
-    // Use a new producer id for each message, so that the node's list of past producers fills up during the warm-up.
-    // That list holds up to 10,000 producers whose message ids have expired.
+    // The node remembers up to 10,000 producers whose message ids have expired. Fill that list during the warm-up, by
+    // using a new producer id for each message.
     let small = (0..50).map(|at| publish("events", 200, &format!("--id {:016x}-1", round.number * 50 + at)));
     let large = (0..4).map(|_| publish("blobs", 64 << 10, ""));
     ask_all(&mut Conn::open(round.node)?, small.chain(large))

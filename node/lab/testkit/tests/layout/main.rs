@@ -97,7 +97,7 @@ fn a_layer_of_the_consumers_uses_only_those_below_it() {
     }
 }
 
-/// The modules of `node/src` that do not implement a protocol (a port). A new module counts as a port until it is
+/// The modules of `node/src` that are not ports (protocol implementations). A new module counts as a port until it is
 /// listed here.
 const NON_PORT_MODULES: [&str; 11] = [
     "free_space",

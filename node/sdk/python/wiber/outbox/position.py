@@ -86,12 +86,12 @@ class Position:
                 raise
 
     async def advance(self, rows: Sequence[Row]) -> None:
-        """Stores the jobs, in one atomic batch with the relay's new position (the list of these rows).
+        """Stores the rows' jobs and the relay's new position in one atomic batch. The position lists these rows.
 
-        If the batch is refused, the error's `index` is 0 for the position, and counts the rows from 1.
+        If the batch is refused, the error's `index` is 0 for the position, 1 for the first row, and so on.
 
-        Resending a batch that was stored fails with `key_mismatch`, because the position's message has no id to
-        deduplicate it by. Losing a race against another relay gives the same error.
+        The error is `key_mismatch` if another relay has moved the position first. Resending an already stored
+        batch gives the same error, because the position has no message id that would reveal the duplicate.
         """
         value = json.dumps({"rows": [row[:2] for row in rows]}, separators=(",", ":")).encode()
         first = line("BATCH", len(rows) + 1) + line(
@@ -125,8 +125,8 @@ class Position:
             return True
         if not _DELAY.search(row.options):
             return False
-        # Two equal jobs with a delay get different dates, so the cluster reports a conflict. Fetch the existing job,
-        # and compare the data here.
+        # Two identical delayed jobs get different due dates, so the cluster reports a conflict instead of a duplicate.
+        # Fetch the existing job, and compare the data here.
         try:
             answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True, older=no_older_form)
         except Refused as other:

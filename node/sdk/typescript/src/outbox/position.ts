@@ -57,8 +57,8 @@ export function isWellFormed(row: Row): boolean {
 }
 
 function commandOf(row: Row, verb: string): Commands {
-  // Replace `--delay` with an `--at` date, counted from the row's insert. Every retry then sends the same date, so the
-  // cluster can recognise it as a duplicate.
+  // Replace `--delay` with an `--at` date, counted from when the row was inserted. Every retry then sends the same
+  // date, so the cluster can recognise the retry as a duplicate.
   let options = row.options.replace(DELAY, (_, ms) => ` --at ${((Number(row.created) + Number(ms)) / 1000).toFixed(3)}`);
   if (verb === "ENQUEUE") options += row.terms + (options.includes(` --header ${RESULT_TTL}=`) ? "" : " --keep-result 0");
   return framed(`${verb} ${row.queue} ${row.body.length} --id ${row.id}${options}`, row.body);
@@ -133,8 +133,8 @@ export class Position {
   /** Returns whether `error` means only that the cluster has already stored this row's job. */
   async isDuplicate(row: Row, error: Refused): Promise<boolean> {
     if (error.code !== "id_conflict") return error.code === "already_stored";
-    // The id is the row's random token, so no other row can have caused the conflict. This row's own job must have been
-    // stored earlier, and then cancelled during its delay.
+    // If the id is the row's random token, no other row can have caused the conflict. So this row's job was stored
+    // earlier, and then cancelled during its delay.
     if (row.id === row.token) return true;
     if (!DELAY.test(row.options)) return false;
     // The conflict may really be a duplicate. Two rows with the same id, data and delay get different `--at` dates, so

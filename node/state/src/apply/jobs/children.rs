@@ -1,16 +1,16 @@
-//! Implements child jobs: a parent job lists its children, and waits for them in a *join*. The parent sends that list
-//! in one or more *pieces*.
+//! Implements child jobs. A parent job sends a list of children, in one or more *pieces*, and then waits for them. The
+//! stored state of this waiting parent is called a *join*.
 //!
 //! This module stores the children and wakes the parent. When a parent ends, its unfinished children are cancelled.
 //! When a parent is retried, so are its dead children.
 //!
 //! A child is identified by its position in the list, so a parent that runs again does not store the child twice.
 //!
-//! The parent is woken no matter how its children end. A job ends either in `record_job_end` or when its stored state
-//! is removed, and both paths update the join.
+//! The parent is woken no matter how its children end: both `record_job_end` and the removal of a job's stored state
+//! update the join.
 //!
 //! A parent can have a million children, too many to update in one log entry. So an update of all children runs as a
-//! *task* that is spread over several entries.
+//! background *task* over several entries.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
@@ -38,10 +38,10 @@ fn nesting_level(card: &Card) -> u8 {
 }
 
 impl State {
-    /// Checks one piece of the list of child jobs that a parent sends.
+    /// Checks one part of a parent's list of child jobs.
     ///
-    /// The piece starts with `known`, the hashes of children that were sent before. Each must match the child that is
-    /// stored at its position. The new children follow in `messages`.
+    /// `known` holds the hashes of children that were sent before. Each hash must match the stored child at its
+    /// position. The new children follow in `messages`.
     pub(super) fn plan_child_list_piece<'a>(
         &self,
         parent: &Card,
@@ -172,8 +172,8 @@ impl State {
         let card = self.edit_card(child.number, Slot::Offset(child.offset), |card| {
             card.parent = Some(link);
         });
-        // Update the parent's wait for its children if the new child replaces an earlier one, or has already ended. A
-        // new child can have ended because `store` cancels a job that the group's filter skips.
+        // Tell the waiting parent if the new child replaces an earlier one, or has already ended. A child ends at once
+        // if the group's filter skips it, because `store` then cancels it.
         if card.end.is_some() || renews {
             self.jobs.update_joins(&card);
         }
@@ -217,8 +217,7 @@ impl State {
             });
     }
 
-    /// Stores the current time as the time at which a child job last ended. `id` identifies the parent's wait for its
-    /// children.
+    /// Sets the time at which a parent's child last ended to now. `id` identifies the parent's list of children.
     pub(super) fn record_child_end_time(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
         if self.format.at_least(FLOWS_FORMAT)
@@ -306,15 +305,16 @@ impl State {
                     next,
                     due_ms: self.clock_ms + JOIN_TASK_PAUSE_MS,
                 },
-                // Queue the remaining children behind any newly started work, which has a `due_ms` of 0. Otherwise a
-                // parent with many children would delay the wake-up of other parents.
+                // Handle the remaining children later. Newly started tasks have a `due_ms` of 0, so they go first.
+                // Otherwise a parent with many children would delay waking other parents.
                 None => JoinTask {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // Save the progress of this background work only if the parent's phase is unchanged. Updating the children
-            // can end a parent in the same queue. That starts new background work, which must not be overwritten here.
+            // Updating the children can also end their parent, if it is in the same queue. That changes its phase and
+            // starts a new task, which must not be overwritten. So save this task's progress only if the phase is
+            // unchanged.
             self.jobs.joins.edit(id, |now| {
                 now.task = if now.phase == join.phase {
                     Some(task)
@@ -338,8 +338,8 @@ impl State {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // Refresh the child's state in its parent's list of children. That list ignores retries of a child once the
-            // parent's wait is complete, so it can be stale when the wait is reopened.
+            // The parent's list of children can be stale, so refresh this child's state there. The list stops tracking
+            // retries once the parent has finished waiting, but the parent can start to wait again.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.record_child_end(link, card.state());
             }

@@ -127,8 +127,8 @@ impl State {
             downtime_ms: 0,
             is_unsure: false,
             is_out_of_work: false,
-            // Do not let this record delete its key's older records; setting `sweeps_key` prevents that. There is
-            // nothing to delete, because a backup does not contain replaced records.
+            // This flag skips the usual deletion of the key's older records. There is nothing to delete, because a
+            // backup contains no replaced records.
             sweeps_key: true,
             is_light: message.is_light,
             age_ms: 0,
@@ -167,10 +167,10 @@ impl State {
         }
     }
 
-    /// Adds `children` to the restored wait for child jobs that has the id `id`. `number` identifies the queue that the
-    /// parent job must be in.
+    /// Adds `children` to the list of child jobs that a restored parent waits for. `id` identifies that list, and
+    /// `number` the queue that the parent must be in.
     ///
-    /// A child whose queue is not being restored is still added. It gets the queue number `u64::MAX`, because this
+    /// A child is added even if its queue is not being restored. It then gets the queue number `u64::MAX`, because this
     /// cluster has no such job.
     pub(super) fn restore_children(
         &mut self,

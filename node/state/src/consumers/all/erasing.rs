@@ -1,10 +1,9 @@
-//! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the
-//! state. This applies from log format 4 on.
+//! Keeps deleted data from surviving in the consumers' state, by removing the error texts and keys of deleted records.
+//! Applies from log format 4 on.
 //!
-//! The errors that workers have reported for deleted records are removed whenever the start of the log is deleted (a
-//! *cut*). Keys are removed only by an erasure.
+//! Error texts are removed whenever the start of the log is deleted. Keys are removed only by an explicit erasure.
 //!
-//! If all records with a pending job's key are deleted, the job ends, unless a worker has it. This unlocks the key. The
+//! A pending job ends if all records with its key are deleted, unless a worker is running it. This unlocks the key. The
 //! order of deliveries cannot change, because no stored record is waiting for that key.
 
 use std::{ops::Bound, sync::Arc};
@@ -78,8 +77,8 @@ impl Consumers {
                 });
             }
             if let Some(count) = lanes {
-                // A lane (a subqueue of jobs) is named after its jobs' keys. Rebuild the lanes, so that no lane name
-                // keeps the key of a deleted record.
+                // Rebuild the lanes (sub-queues). Their names come from job keys, so a name could otherwise preserve a
+                // deleted record's key.
                 self.edit(&key, env, |consumer, context| {
                     if consumer.backlog.has_lanes() {
                         consumer
@@ -99,9 +98,9 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Finds the error texts and keys that this consumer still stores for deleted records. Visits up to `most` pending
-    /// jobs. If that reaches the last one, also checks the keys that the backlog stores for jobs that are free to
-    /// start.
+    /// Finds the error texts and keys of deleted records that this consumer still stores. Visits up to `most` pending
+    /// jobs. Once it has visited the last pending job, it also checks the keys in the backlog that are ready for
+    /// delivery.
     fn find_leftover_texts(&self, walk: &Erasing, most: usize, source: RecordSource<'_>) -> LeftoverTexts {
         let is_gone = |key: &str| {
             walk.with_keys
@@ -110,9 +109,8 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.offsets_of_key(key).is_none())
         };
-        // When erasing only errors, stop at `log_start_offset`: the error of a job at a higher offset is removed as
-        // soon as the job's record is deleted. That is not true of jobs that are read from a dead letter, so if there
-        // are any, visit all jobs.
+        // When erasing only errors, stop at `log_start_offset`, because jobs above it lose their error as soon as their
+        // record is deleted. Jobs that are read from a dead letter do not, so visit all jobs if there are any of those.
         let end = if walk.with_keys || self.pending().needs_dead_letters() {
             u64::MAX
         } else {

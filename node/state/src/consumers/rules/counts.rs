@@ -36,8 +36,7 @@ pub(crate) enum UnneededRecords {
     Sent,
     /// Dead letters that were redriven or dropped. The offsets refer to the consumer's dead-letter topic.
     Letters,
-    /// The consumer was deleted or moved, or its filter has changed. This names no specific record, because any record
-    /// might now be unneeded.
+    /// The consumer was deleted, or its position or filter has changed. So any record might now be unneeded.
     Interest,
 }
 
@@ -57,9 +56,9 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.count_skipped_records(source).0;
-        // Infer the consumer's start offset, which older log formats did not store. `reached` counts the records that
-        // the consumer has delivered or set aside. If that covers every offset before its position, with no job counted
-        // twice, it started at offset 1. Otherwise use the current position.
+        // Older log formats did not store the consumer's start offset, so infer it. The consumer started at offset 1 if
+        // it has delivered or skipped every record before its position, with none counted twice. Otherwise use its
+        // current position.
         let first = if reached + 1 == self.backlog.stored_position()
             && self.marks.count() == 0
             && !self.observers.history.has_duplicate_first_attempt()
@@ -105,14 +104,13 @@ impl Consumer {
         }
     }
 
-    /// Returns whether the consumer has nothing left to count: no record after the counting position matches its
-    /// filter.
+    /// Returns whether the consumer has already counted every record that matches its filter.
     pub(crate) fn is_quiet(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }
 
-    /// Runs after each change of the consumer. Passes on which jobs have ended, so that their stored state and the
-    /// history are updated. Calls `report` for the records that the consumer no longer needs.
+    /// Runs after each change of the consumer. Updates the stored state and the history of the jobs that have ended.
+    /// Calls `report` for the records that the consumer no longer needs.
     pub(crate) fn finish_change(
         &mut self,
         context: &Context<'_>,

@@ -167,8 +167,8 @@ impl CommittedLog {
     /// Finds a committed entry that the oracle could not read from any node, by searching the entries that leaders
     /// sent.
     ///
-    /// Several leaders may have sent an entry at `index`. Takes the one with the highest term that is at most `term`,
-    /// the term of a later committed entry.
+    /// Several leaders might have sent an entry for `index`. This picks the one with the highest term up to `term`.
+    /// Pass the term of a later committed entry as `term`.
     fn find_missed_entry(&self, index: u64, term: u64) -> Option<StoredEntry> {
         let versions = self.sent.get(&index)?.iter();
         let read = versions.filter_map(|bytes| Some((Entry::decode(bytes.clone()).ok()?.log_id.term, bytes)));
@@ -343,8 +343,8 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
     }
 }
 
-/// Calls [`wiber_state::State::check`], unless one of certain mutants (deliberate bugs) is active. These mutants exist
-/// to test other oracles, and this check would detect them first.
+/// Calls [`wiber_state::State::check`]. Skips it for some mutants (deliberate bugs), because it would catch them before
+/// the checks that they are meant to test.
 fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
     use wiber_state::mutant::{Mutant, is_broken};
     let own = [

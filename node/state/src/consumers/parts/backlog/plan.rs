@@ -1,7 +1,7 @@
-//! Plans which jobs a consumer without lanes delivers next.
+//! Plans which jobs a consumer without lanes (sub-queues) delivers next.
 //!
-//! First come the oldest records of keys that were just unlocked. Then a *search* reads on from the consumer's cursor
-//! in the topic. The search skips the records of locked keys, which the code calls *passing* them.
+//! First come the oldest records of keys that were just unlocked. Then a *search* reads on from the consumer's position
+//! in the topic, and skips the records of locked keys. The code calls such records *passed*.
 //!
 //! Planning does not change the state. So a node can also use it to check whether a request would have any effect,
 //! before spending a commit on the request.
@@ -22,8 +22,8 @@ use crate::{
 pub struct DeliveryPlan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
-    /// The offsets of the pending jobs to give up on, for one of two reasons. Either the job's record was deleted, or
-    /// the job has used all its attempts and gets no dead letter.
+    /// The offsets of the pending jobs to give up on. These are jobs whose record was deleted, and jobs that are out of
+    /// attempts but get no dead letter.
     pub abandoned: Vec<u64>,
     /// This search found no new record for the consumer below this offset, so a later search can start here.
     pub skip_to: u64,
@@ -34,9 +34,8 @@ pub struct DeliveryPlan {
     pub is_at_end: bool,
     /// Whether this plan must be applied before the search can continue.
     ///
-    /// Set when the search meets a cancelled job or a locked key, because [`Self::skip_to`] must not move past either.
-    /// If it moved past a record with a locked key, and the key were unlocked before the next plan, that record would
-    /// never be found.
+    /// Set when the search meets a cancelled job or a locked key, because [`Self::skip_to`] must not skip either. A
+    /// skipped record would never be found again if its key were unlocked before the next plan.
     pub(crate) must_apply: bool,
     /// The unlocked keys that have nothing left to deliver, because their waiting records were deleted.
     emptied: Vec<Arc<str>>,

@@ -32,9 +32,9 @@ impl Oracle {
 }
 
 impl StepOracle {
-    /// Checks that children are refused exactly when storing them would delete their parent. That happens if the parent
-    /// and the children that share its key exceed `keep_per_key`. Only the first request of a list of children can be
-    /// refused for this reason.
+    /// Checks that child jobs are refused if and only if storing them would delete their parent. That happens if more
+    /// than `keep_per_key` jobs would share the parent's key. If the children come in several requests, only the first
+    /// can be refused for this reason.
     pub(super) fn check_displacement(
         &self,
         world: &World,
@@ -65,8 +65,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks that a parent's wait for its children (a join) has an end time no later than that of the last child.
-    /// Applies when all children are done, and the parent has just continued past this wait for the first time.
+    /// Checks that a parent's waiting is recorded as ending no later than its last child ended. Applies only when all
+    /// children are done and the parent has just resumed for the first time.
     pub(super) fn check_join_time(&self, parent: &Job, name: &str, state: &State) -> Result<(), String> {
         let is_late = || {
             let join = &self.joins[*parent.joins.get(name)?];

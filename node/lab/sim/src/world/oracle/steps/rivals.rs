@@ -1,8 +1,8 @@
-//! Checks the guarantees that concern two jobs of one queue: unique names, replacements, keys, priorities and limits.
+//! Checks the guarantees about how the jobs of one queue affect each other: unique names, replacements, keys,
+//! priorities and limits.
 //!
-//! These guarantees are about running handlers, so the oracle tracks a [`Lease`] for each handler. In simulations with
-//! `--pairs`, workers get jobs only by pulling them. So every start of a job appears in the log, and the oracle checks
-//! it there.
+//! These guarantees are about running handlers, so the oracle tracks a [`Lease`] for each handler. It checks each start
+//! of a job in the log. With `--pairs`, every start appears there, because workers get jobs only by pulling them.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, Stepped},
@@ -183,8 +183,8 @@ impl StepOracle {
         job.life == JobLifecycle::Open && !self.may_have_left_group(job)
     }
 
-    /// Returns whether a job is dead and blocks its key. It is safe to use the queue's current `on_exhausted`, rather
-    /// than the value when the job died: the simulation sets `hold` only before any job of the queue has died.
+    /// Returns whether a job is dead and blocks its key. Using the queue's current `on_exhausted` is safe, because the
+    /// simulation never switches it to `hold` after a job of the queue has died.
     fn is_parking_key(&self, job: &Job) -> bool {
         job.life == JobLifecycle::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
     }
@@ -206,8 +206,8 @@ impl StepOracle {
                 self.is_surely_open(other) && other.offset.is_some(),
             );
             let in_order = settings.order == Order::Key && job.shares_key(other);
-            // A job that this same log entry has stored is not ready yet, because the queue lines up new jobs only at
-            // the end of the entry.
+            // A job is not ready within the log entry that stored it, because new jobs become deliverable only at the
+            // end of the entry.
             let is_ready = is_open && !other.has_started && other.changed_at < self.batches && !has_had_order;
             let faults = [
                 (
