@@ -162,7 +162,7 @@ test.describe('with --allow-faults', () => {
     for (const action of ['freeze', 'stop', 'start', 'freeze', 'kill', 'start', 'freeze', 'restart']) await act(action);
     expect(await kinds()).toEqual([]);
 
-    // A node that is frozen when the gateway crashes survives, and keeps its faults.
+    // A node survives a crash of the gateway even while it is frozen, and keeps its injected faults.
     const [first, second] = [await pid('n1'), await pid('n2')];
     await post(url, cut);
     await act('freeze');

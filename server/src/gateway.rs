@@ -70,13 +70,13 @@ pub(crate) struct GatewayOptions {
     /// Start the nodes with --allow-faults, so that the Faults page can cut links, slow disks and make clocks wrong
     #[arg(long, env = "WIBER_ALLOW_FAULTS", value_parser = clap::builder::FalseyValueParser::new())]
     allow_faults: bool,
-    /// Start a node again, after a growing pause, if this gateway had started it and it fails
+    /// Restart a failed node if this gateway had started it. The pause before each restart grows
     #[arg(long, env = "WIBER_RESTART_NODES", value_parser = clap::builder::FalseyValueParser::new())]
     restart_nodes: bool,
     /// Seconds between two pings on a WebSocket; for tests
     #[arg(long, hide = true, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
     ping_interval: u64,
-    /// Seconds until a client that takes nothing of its answer is disconnected; for tests
+    /// Seconds until a client that does not read its answer is disconnected; for tests
     #[arg(long, hide = true, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
     send_timeout: u64,
     #[command(flatten)]
@@ -324,8 +324,8 @@ impl Gateway {
         closing.cancel();
         tokio::join!(player.end(), goals.wait_until_idle());
         let nodes = async {
-            // Close the sockets before stopping the nodes. While a socket closes, it tells its node that the WebSocket
-            // worker keeps its jobs. The node must still be running to receive this message.
+            // Close the sockets before stopping the nodes. A closing socket must still reach its node, to say that its
+            // worker keeps its jobs.
             sockets.wait().await;
             supervisor.shutdown().await;
         };

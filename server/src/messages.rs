@@ -66,7 +66,7 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// Creates the handle. Reads that belong to no single client count towards the memory budget of `connection`.
+    /// Creates the handle. `connection` provides the memory budget for reads that belong to no single client.
     pub(crate) fn new(client: &Client, cluster: Cluster, connection: Arc<Connection>) -> Self {
         let client = client.metered(connection.clone());
         Self {
@@ -170,9 +170,10 @@ impl Messages {
         })
     }
 
-    /// Returns the offset at which a WebSocket starts to read the topic `convo`; see [`first_offset`]. Sockets that
-    /// open at the same time share one request for the topic's end, because a node answers strongly consistent reads
-    /// one at a time.
+    /// Returns the offset at which a WebSocket starts to read the topic `convo`; see [`first_offset`].
+    ///
+    /// Finding the topic's end takes a strongly consistent read, and a node answers those one at a time. So sockets
+    /// that open together share one read.
     pub(crate) async fn socket_start_offset(
         &self,
         convo: &str,
@@ -309,12 +310,11 @@ impl Messages {
     }
 }
 
-/// Returns the offset at which reading starts: `from`, or [`DEFAULT_HISTORY`] records before the end if `from` is
-/// `None`.
+/// Returns the offset at which reading starts: `from`, or by default [`DEFAULT_HISTORY`] records before the end.
 ///
-/// `from` can be beyond the end that `page` reports. If the read was strongly consistent, `from` must stem from an
-/// earlier cluster, so reading starts at the end. If the read was local, `from` is kept, because the node might only be
-/// lagging.
+/// If `from` is beyond the end that `page` reports, the result depends on the read. After a strongly consistent read,
+/// `from` must come from an earlier cluster, so reading starts at the end. After a local read, the node might only be
+/// lagging, so `from` is kept.
 fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
     let end = page.high_watermark + 1;
     match from {

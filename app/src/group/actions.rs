@@ -135,9 +135,9 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
-        // To redrive all dead jobs, use the group's `all` request, which handles two special cases. It skips dead
-        // letters that belong to an earlier topic with the same name. It also frees keys that are still blocked by a
-        // dead job whose dead letter was deleted.
+        // To redrive (retry) all dead jobs, use the group's `all` request, because it handles two special cases. It
+        // skips dead letters from an earlier topic of the same name. It also unblocks the key of a dead job even if the
+        // job's dead letter was deleted.
         JobSelection::Matching(filter)
             if verb == "redrive"
                 && filter

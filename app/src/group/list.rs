@@ -1,4 +1,4 @@
-//! The page `/groups`: the groups and NATS consumers of all topics, the worst off first.
+//! The page `/groups`: the groups and NATS consumers of all topics. Those with the worst problems come first.
 
 use leptos::prelude::*;
 use leptos_meta::Title;

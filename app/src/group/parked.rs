@@ -47,9 +47,8 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
         record.headers.get("dead-topic")?,
         record.headers.get("dead-group")?,
     );
-    // Offer the button only in the group's own dead-letter topic. The button names the record by its offset, which
-    // would be wrong in a copy of that topic. If the topic's name would be too long, the cluster shortens it and
-    // appends `~` and a hash, so accept that form too.
+    // The button identifies the record by its offset, so offer it only in the group's own dead-letter topic, and not in
+    // a copy. Also accept the shortened form of a long topic name, which ends in `~` and a hash.
     let own = format!("dead.{topic}.{group}");
     if record.topic != own
         && record
@@ -85,8 +84,8 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     )
 }
 
-/// Loads `(offset, id)` for each of the queue's newest dead jobs, because the group's report contains no job ids. Loads
-/// nothing unless the report lists a parked key (a key that a dead job blocks).
+/// Loads `(offset, id)` of the queue's newest dead jobs, because the group's report has no job ids. Does so only if a
+/// dead job blocks a key.
 fn load_dead_job_ids(group: Group) -> Memo<Vec<(u64, String)>> {
     let may_read = has_role(UserRole::Publish);
     let is_needed =

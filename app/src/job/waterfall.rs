@@ -35,8 +35,8 @@ struct Line {
     bar: ArcRwSignal<Markup>,
 }
 
-/// Updates the lines, and notifies only the lines that changed. If each row subscribed to the whole job instead, every
-/// clock tick would wake up to a thousand rows.
+/// Updates the lines, and redraws only those that changed. If each row watched the whole job instead, every clock tick
+/// would wake up to a thousand rows.
 fn update(lines: &mut HashMap<String, Line>, (rows, scale): &(Vec<Row>, Scale)) {
     let mut old = std::mem::take(lines);
     for row in rows {

@@ -20,8 +20,8 @@ pub struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Returns whether `event` is hidden as part of this replay. A replay is a run of apply events, of which only the
-    /// last is drawn.
+    /// Returns whether `event` is hidden because it belongs to this run of apply events. Only the run's last event is
+    /// drawn.
     pub fn covers(&self, event: &TraceEvent) -> bool {
         event.kind == EventKind::Apply
             && (self.first.seq..self.last.seq).contains(&event.seq)

@@ -8,8 +8,8 @@ use leptos::{prelude::*, wasm_bindgen::JsCast as _};
 const INSTRUCTION_SELECTOR: &str = ".tour-step";
 const INVITATION_SELECTOR: &str = ".tour-invite a";
 
-/// Gives the keyboard focus a new place if it is lost when the tour opens or closes. Does the same when `is_done`
-/// changes, because finishing a scene hides the "skip" link, which might have the focus.
+/// Restores the keyboard focus if it is lost when the tour opens or closes. Also does so when `is_done` changes,
+/// because that can hide the focused "skip" link.
 pub(super) fn keep_focus_in_tour(is_done: Memo<bool>) {
     Effect::new(move |_| {
         is_done.track();

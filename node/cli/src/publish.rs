@@ -75,11 +75,9 @@ async fn publish_one(
         warn("white space at the ends of the message is removed; --whole keeps it");
     }
     let result = match source {
-        // Send a text that contains a backslash or a CR with `PUB`. Sent with `PUBLISH`, it would come back altered
-        // from the old `HISTORY` command.
-        //
-        // `PUB` cannot carry headers or other options, so a message that has any still uses `PUBLISH`. So do all other
-        // messages, because the reply to `PUBLISH` always includes the offset.
+        // Normally use `PUBLISH`, because its reply always includes the offset. But use `PUB` for a text with a
+        // backslash or a CR, which the old `HISTORY` command would otherwise return altered. That works only without
+        // headers and other options, which `PUB` cannot carry.
         Source::Text(text) if is_plain && text.contains(['\\', '\r']) => {
             let id = Some(id.clone());
             client.publish(&options.topic, &text, id, options.timeout).await
@@ -109,7 +107,7 @@ async fn publish_lines(
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
     let mut progress = Progress::disabled();
-    // `--file -` reads stdin, but counts as a file here. The difference is that in a file, a lone CR can end a line.
+    // In a file, a lone CR can end a line. `--file -` reads stdin, but follows the rule for files.
     let is_file = options.file.is_some();
     let mut lines = if let Some(path) = options.file() {
         let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;

@@ -31,17 +31,15 @@ pub const MAX_TOGETHER: usize = 256;
 pub struct Message {
     /// The message's id, which must be unique.
     pub id: String,
-    /// The text of the message. If the message has no headers, the text must be a single line, as for
-    /// [`Client::publish`].
+    /// The text of the message. It must be a single line unless the message has headers. See [`Client::publish`].
     pub text: String,
     /// The headers; see [`crate::Publish::header`].
     pub headers: Vec<(String, String)>,
 }
 
 impl Message {
-    /// Encodes the message as a `PUB` command if possible, because the old `HISTORY` format shows a text from `PUBLISH`
-    /// with escapes. `PUBLISH` is needed for headers, and to keep white space at the ends of the text, which `PUB`
-    /// trims.
+    /// Encodes the message as `PUB` if possible, or else as `PUBLISH`. `PUB` is better because the old `HISTORY` format
+    /// shows its text without escapes. But it has no headers, and trims white space from the text's ends.
     fn encode(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
         if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
@@ -263,9 +261,9 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // Report the outcome as unknown, despite these errors, because an earlier attempt got no
-                        // answer. That attempt may have stored the message before the id expired or the user lost a
-                        // right. Or it may still arrive, and succeed once the topic has reached the expected offset.
+                        // An earlier attempt got no answer, so the outcome is unknown despite these errors. That
+                        // attempt might have stored the message before the cause of the error arose. Or it might still
+                        // arrive, after that cause is gone.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

@@ -193,10 +193,12 @@ fn frame_line_and_body(
 pub struct Published {
     /// The message's id.
     pub id: String,
-    /// The record's offset. `None` for a delayed message. In a result of [`Client::publish`], it is also `None` for a
-    /// duplicate, and can be `None` if a follower answered.
+    /// The record's offset, or `None` for a delayed message.
+    ///
+    /// [`Client::publish`] has two more cases: it returns `None` for a duplicate, and can return `None` if a follower
+    /// answered.
     pub offset: Option<u64>,
-    /// The record's Lamport time; `None` for a duplicate, and for a [`NewJob`] from log format 5 on.
+    /// The record's Lamport time. `None` for a duplicate. From log format 5 on, also `None` for a [`NewJob`].
     pub logical_time: Option<u64>,
     /// Whether the cluster already had a message with this id, for example because the answer to an earlier attempt was
     /// lost.
@@ -370,8 +372,8 @@ impl Inner {
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
-            // Report the outcome as unknown, because an earlier attempt could still succeed. It might be delayed, and
-            // arrive once the topic has reached the expected offset.
+            // The topic has not reached the expected offset yet. An earlier attempt might still be on its way, and
+            // succeed once it has. So report the outcome as unknown.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {

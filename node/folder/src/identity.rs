@@ -63,8 +63,8 @@ pub struct ContinuedLog {
     /// The earlier cluster's id, which the log's files still contain. It cannot be changed, because the checksums of
     /// all entries depend on it.
     pub cluster_id: ClusterId,
-    /// The position of the new cluster's first entry, its founding membership. If the log ends before this position, the
-    /// node writes the entry when it starts.
+    /// The position of the new cluster's first entry, which lists its initial members. The node writes this entry at
+    /// startup if the log does not have it yet.
     pub founding_entry: LogId,
     /// True if `--force-new-cluster` created this cluster and has been passed at every start since. While this is true,
     /// the node ignores the option, so that a restart does not create another cluster.
@@ -184,8 +184,8 @@ impl Identity {
         }
     }
 
-    /// Re-arms `--force-new-cluster`. The option takes effect only once, until the node has been started without it.
-    /// This function records such a start.
+    /// Records that the node was started without `--force-new-cluster`. After the option has been used once, it is
+    /// ignored until such a start.
     pub fn allow_new_cluster(&mut self, path: &Path, files: &dyn AtomicFiles) -> Result<(), IdentityError> {
         match &mut self.continued_log {
             Some(log) if log.forced => log.forced = false,

@@ -40,8 +40,8 @@ pub(super) const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 const TURN_WORK_BYTES: usize = 2 << 20;
 const COPY_WORK_BYTES: usize = 256;
 
-/// A queue group with this prefix is an observer. It gets copies of messages, but does not count as a responder and does not
-/// keep a pull open.
+/// A queue group with this prefix only observes: it gets copies of messages. It does not count as a listener for a
+/// request, or for the messages of a pull.
 pub(super) const OBSERVER_GROUP_PREFIX: &str = "$OBSERVER.";
 
 /// Identifies a connection: either a client's, or an incoming connection from another node.
@@ -119,8 +119,7 @@ struct Subscribers {
     clients: BTreeSet<Key>,
     /// The subscriptions of other nodes, each with the number of clients on that node that it represents.
     nodes: BTreeMap<Key, usize>,
-    /// This node announces all of `clients` to the other nodes as one subscription. This is that subscription's id
-    /// (`sid`).
+    /// The id (`sid`) of the single subscription that stands for all of `clients` on the other nodes.
     announced: u64,
 }
 
@@ -140,8 +139,8 @@ pub(super) struct Router {
     pub is_leader: bool,
     /// The subjects that streams store.
     pub stored: PatternMap<()>,
-    /// The queue of messages that this node itself publishes to the subjects in `stored`. Before each message, the
-    /// queue holds an [`super::op::Op::To`] that names the target subject.
+    /// The messages that this node itself publishes to streams. Each is preceded by an [`super::op::Op::To`] with its
+    /// subject.
     pub sink: Arc<Outbox>,
     /// The total traffic of the clients that have disconnected, and the number of those clients.
     past: (Traffic, u64),

@@ -56,9 +56,8 @@ impl Signals {
                 _ = self.drain.recv() => return DRAIN_SIGNAL,
                 () = self.hangup.recv() => {}
             }
-            // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
-            // process group. The node must outlive the gateway, so ignore the first SIGHUP after the gateway has
-            // exited.
+            // Ignore the first SIGHUP after the gateway has exited, because the node must outlive the gateway. The
+            // kernel sends that signal (and SIGCONT) if the gateway crashes while the node is frozen.
             if self.gateway.take_if(|gateway| *gateway != parent_id()).is_none() {
                 return "SIGHUP";
             }

@@ -5,14 +5,14 @@
 
 use std::collections::VecDeque;
 
-/// The size and age of one retention step. Topics with their own settings are not counted, because they follow their
-/// own limits instead of the cluster's `retention`.
+/// The size and age of one batch of records that retention deletes together. Topics with their own settings are not
+/// counted, because the cluster's `retention` does not apply to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionStep {
     /// The segment's last log entry.
     pub last_index: u64,
-    /// The segment's bytes in topics that have no settings of their own. Only these bytes are subject to the cluster's
-    /// `retention`.
+    /// How many of the segment's bytes fall under the cluster's `retention`. Topics with their own settings do not
+    /// count.
     pub bytes: u64,
     /// The replicated clock and the Lamport time at the end of the segment.
     pub clock_ms: u64,

@@ -77,8 +77,8 @@ pub fn decode_topic_records(
         .collect()
 }
 
-/// Returns the accepted records of a log entry. For each record, in order, calls the callback `offset` with the
-/// record's topic. The callback returns the record's offset, or `None` to skip the record.
+/// Returns the accepted records of a log entry. The callback `offset` gets each record's topic, in order. It returns
+/// the record's offset, or `None` to skip the record.
 pub fn decode_accepted_records(
     entry: &Entry,
     note: &EntryNote,

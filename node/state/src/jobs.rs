@@ -61,8 +61,8 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    /// The per-queue data (its *register*), by queue number. The queue's name would not do as the key, because a name
-    /// can be reused while the jobs of the deleted queue are still being removed.
+    /// The data of each queue, by queue number. The name is not the key, because a new queue can reuse it while the old
+    /// queue's jobs are still being removed.
     registers: Journaled<u64, Register>,
     /// Maps each queue's name to the queue's number, which is its key in `registers`. `by_dead_topic` finds the same
     /// number by the name of the queue's dead-letter topic.
@@ -79,13 +79,13 @@ pub struct Jobs {
     pub(crate) hurry_ms: u64,
     /// The offsets of stored results, errors and steps that no job needs any more. The current log entry deletes them.
     pub(crate) unused_notes: Vec<u64>,
-    /// The next page of stored job state to erase. Set while the current log entry carries out an erasure in several
-    /// steps. See [`crate::State::begin_entry`].
+    /// While a log entry erases stored job state page by page, this is the next page to erase. See
+    /// [`crate::State::begin_entry`].
     pub(crate) erasing: Option<PageKey>,
     pub news: JobWakeups,
 }
 
-/// Which of the clients that wait for a job must be woken, now that a log entry has been applied.
+/// Says which waiting clients to wake after a log entry has been applied. These clients wait for jobs.
 #[derive(Clone, Debug, Default)]
 pub struct JobWakeups {
     pub signals: Vec<WakeupHash>,
@@ -157,8 +157,7 @@ impl Jobs {
             .map_or(0, |number| self.register(number).cancelled_delayed)
     }
 
-    /// Adds the counts and durations in `event` to the statistics. They are kept per job name, and `card` supplies the
-    /// name.
+    /// Adds the counts and durations in `event` to the statistics for the job's name, which is in `card`.
     pub(crate) fn add_to_statistics(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
         let name = self.labels.texts.get(&card.name).cloned().unwrap_or_default();
         self.figures.add(number, name, event, now);
@@ -201,8 +200,8 @@ impl Jobs {
         }
     }
 
-    /// Applies `change` to the per-queue data (the *register*) of the queue `number`. If the queue is deleted and its
-    /// cleanup is now complete, removes that data.
+    /// Applies `change` to the data of the queue `number`. Removes this data once the queue is deleted and fully
+    /// cleaned up.
     pub(crate) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Register)) {
         self.registers.edit(&number, change);
         if self.register(number).has_cleanup_left() {
@@ -237,9 +236,8 @@ impl Jobs {
     /// its labels.
     pub(crate) fn discard_card(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // If this is an unfinished child job, report it to its parent as cancelled, so that the parent stops
-            // waiting. The job will never end by itself: an unfinished job is removed only when its queue is being
-            // deleted.
+            // An unfinished job is removed only when its queue is deleted, so it will never end. If it has a parent,
+            // report it as cancelled, so that the parent stops waiting.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -269,14 +267,14 @@ impl Jobs {
         }
     }
 
-    /// Call this after the job on `card` has ended or was reopened. It updates the records with which parent jobs wait
-    /// for their children: the record of this job's parent, and those for this job's own children.
+    /// Updates the tracking of parents that wait for child jobs. Call this after the job in `card` has ended or was
+    /// reopened. It handles the job both as a child and as a parent.
     pub(crate) fn update_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
             self.joins.record_child_end(link, card.state());
         }
-        // If this job has children, record with them whether their parent has ended. Skip this for a dead job: it can
-        // still be retried, so it must keep its children.
+        // If this job is a parent, update whether it has ended, which decides the fate of its children. Skip a dead
+        // job: it can still be retried, so it must keep its children.
         for id in card
             .steps
             .iter()
@@ -305,7 +303,7 @@ impl Jobs {
             .then_some(card)
     }
 
-    /// Returns a generous estimate of the bytes that the cards and all other job data take in a snapshot.
+    /// Returns a generous estimate of the bytes that all job data takes in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (self.cards.bytes() + self.labels.bytes() + self.figures.bytes() + 128 * self.registers.len()) as u64
             + self.joins.encoded_bytes()

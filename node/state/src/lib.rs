@@ -236,8 +236,8 @@ impl State {
                 mutant::panic_if_asked(batch);
             }
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
-            // From log format 2 on, ignore this old way of deleting the start of the log. Topics can have their own
-            // retention settings in that format, and it could delete records that they must keep.
+            // This is the old way of deleting the start of the log. Ignore it from log format 2 on, because it could
+            // delete records that a topic's own retention settings must keep.
             Change::Cut(_) if self.is_format_2() => {}
             Change::Cut(cut) => {
                 self.advance_clock(cut.clock_ms);
@@ -293,9 +293,8 @@ impl State {
             self.continue_job_erasure();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // For each topic with newly deleted records, schedule a later update of its consumers (a *review*). Keeping
-            // only the list of deleted records would not do: that list is lost in a restart, whereas scheduled reviews
-            // are saved.
+            // For each topic with newly deleted records, schedule a later update of its consumers. A scheduled update
+            // survives a restart, but the list of deleted records does not.
             for (name, offsets) in self.topics.take_losses() {
                 self.sync_cards_after_deletion(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -339,18 +338,19 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        // Check that none of the copies made by log cleaning lies in the deleted part of the log, which ends at `cut`.
+        // Check that no record copied by log cleaning lies in the deleted part of the log, which ends at `cut`.
         //
-        // Skip this until the entry that ordered the deletion is applied. A state loaded from a snapshot has `cut` set
-        // even before that entry.
+        // Wait with this until the entry that ordered the deletion is applied, because a state loaded from a snapshot
+        // has `cut` set too early.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
     }
 
-    /// In a build for tests, runs [`Self::check`] and panics if it fails. `turn` counts the entries. Only every nth
-    /// entry is checked. n grows with the state's size, so the average cost per entry stays constant. A state larger
-    /// than `MAX_CHECKED_BYTES` is never checked.
+    /// In a build for tests, runs [`Self::check`] now and then, and panics if it fails. `turn` counts the log entries.
+    ///
+    /// The larger the state, the rarer the check, so the average cost per entry stays constant. A state above
+    /// `MAX_CHECKED_BYTES` is never checked.
     fn debug_check(&self, turn: u64) {
         const CHECKED_BYTES_PER_ENTRY: u64 = 1 << 10;
         const MAX_CHECKED_BYTES: u64 = 64 << 10;
@@ -387,10 +387,10 @@ impl State {
     }
 }
 
-/// Computes a record's Lamport time as `max(stamp, previous + 1)`. `previous` is the Lamport time of the preceding
-/// record.
+/// Computes a record's Lamport time as `max(stamp, previous + 1)`. `stamp` is the time stored with the record, and
+/// `previous` is the Lamport time of the preceding record.
 ///
-/// The log stores only the stamps, so readers of the log must call this function too.
+/// The log does not store the result, so readers of the log must call this function too.
 pub fn next_lamport(previous: u64, stamp: u64) -> u64 {
     stamp.max(previous + 1)
 }

@@ -1,17 +1,16 @@
 //! Tracks the revoked connections. `apply` refuses their records ([`wiber_protocol::revocation`]).
 //!
 //! A frozen node can submit a record at any later time, so a revocation must last for ever. To bound memory use, the
-//! state replaces the names of a user's older revoked connections with one log index. Every connection that the user
-//! opened before that index then counts as revoked. This includes all forgotten names, because a connection is opened
-//! before it is revoked. It also includes some connections that are still in use. Their clients are told that nothing
-//! was changed, and reconnect.
+//! state forgets a user's older revocations and keeps one log index instead. Every connection that the user opened
+//! before that index then counts as revoked. That covers all forgotten revocations, but also some connections that are
+//! still in use. Their clients are told that nothing was changed, and reconnect.
 //!
-//! The state always forgets names of the user with the most revocations. So a user who revokes endlessly cannot
-//! disconnect other users.
+//! The state forgets from the user with the most revocations. So a user who revokes endlessly cannot disconnect other
+//! users.
 //!
-//! While a cluster turns TLS on, a client logs in at some nodes but not at others. So a revocation by a logged-in user
-//! also applies to a connection with the same name and no login, and the reverse. This grants no extra power, because
-//! connections without a login have all rights anyway.
+//! While a cluster turns TLS on, a client logs in at some nodes but not at others. So a revocation applies to a
+//! connection name both with the user's login and without a login. This grants no extra power, because connections
+//! without a login have all rights anyway.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +41,7 @@ struct UserRevocations {
 }
 
 impl UserRevocations {
-    /// Forgets at least the older half of the revoked connections' names. Forgetting many at once keeps the amortised
+    /// Forgets the names of the revoked connections, at least the older half. Forgetting many at once keeps the average
     /// cost of a revocation constant.
     fn forget_older_half(&mut self) {
         let mut indexes: Vec<u64> = self.names.values().copied().collect();
@@ -72,7 +71,8 @@ impl Revocations {
         (is_forgotten || is_named) && !mutant::is_broken(Mutant::RevokedSenderApplied)
     }
 
-    /// Returns whether `name` is in the list of revoked names of `user`. Does not consider `forgotten_index`.
+    /// Returns whether `name` is on the list of revoked connections of `user`. Old revocations that were dropped from
+    /// the list do not count.
     pub fn has_revoked_name(&self, user: u16, name: ConnectionName) -> bool {
         self.users
             .get(&user)

@@ -1,9 +1,10 @@
-//! Stores the schedules, each with its next run. The leader includes the schedule's current *revision* when it
-//! publishes a run. Applying the run changes the revision. If another leader publishes the same run, its revision is
-//! outdated, so the run is stored only once.
+//! Stores the schedules, each with its next run.
 //!
-//! A topic and a name identify a schedule. A schedule's *key* is its name, or `<name> <queue>` if it belongs to a
-//! queue. A space sorts before every character of a name, so schedules with the same name are adjacent in key order.
+//! Each run is stored only once, even if two leaders publish it. A published run names the schedule's current
+//! *revision*, and applying the run changes that revision. So the second copy is outdated and refused.
+//!
+//! A topic and a name identify a schedule. Its *key* is its name, or `<name> <queue>` if it belongs to a queue. A space
+//! sorts before every character of a name, so schedules with the same name are adjacent in key order.
 
 mod scheduled;
 

@@ -42,7 +42,7 @@ pub const MAX_SYNCHRONISED_BOUND_NS: i64 = 250 * MS;
 /// If cluster time differs from the majority's wall clocks by more than this value, cluster time jumps to match them.
 /// Smaller differences are corrected gradually.
 pub(crate) const STEP_THRESHOLD_NS: i64 = SECOND;
-/// A node abandons its current cluster time only after the reason for it (a `LeaveReason`) has lasted this long.
+/// A node abandons its current cluster time only if a reason to do so (`LeaveReason`) has lasted this long.
 const LEAVE_DELAY_NS: i64 = SECOND;
 /// How long a new cluster waits for the clocks of all nodes. Then cluster time starts without the missing ones.
 const BOOTSTRAP_WAIT_NS: i64 = SECOND;

@@ -20,7 +20,8 @@ pub struct ActivityReport {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeActivity {
     pub id: String,
-    /// The median of the newest values of `flush_us`, three at most. `null` after 30 s without a flush.
+    /// The median of the newest three values of `flush_us`, or of fewer if there are not three. `null` after 30 s
+    /// without a flush.
     pub current_flush_us: Option<u32>,
     /// Like `current_flush_us`, but computed from `publish_us`.
     pub current_publish_us: Option<u32>,

@@ -4,7 +4,8 @@ use std::{fmt, sync::Arc};
 
 use wiber_client::tails::TopicEnd;
 
-/// Identifies one incarnation of a topic in one cluster. Offsets of different epochs cannot be compared.
+/// Tells a topic apart from other topics of the same name, whether deleted or in another cluster. Offsets of different
+/// epochs cannot be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub cluster: Arc<str>,

@@ -1,5 +1,5 @@
-//! Tracks who is connected to this gateway, and to which channels. Also routes all events other than records to their
-//! sockets.
+//! Tracks who is connected to this gateway, and to which channels. Also routes events to their sockets, except for
+//! records.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},

@@ -33,8 +33,8 @@ const WINDOW_US: i64 = 5_000_000;
 const MAX_EVENTS_PER_WINDOW: usize = 330;
 /// Maximum size of the whole sample of older events: enough for ten minutes. Beyond it, the oldest are dropped.
 const MAX_THINNED_EVENTS: usize = 40_000;
-/// How many old events of [`EventClass::Change`] are kept, and separately how many of [`EventClass::Ballot`]. Beyond
-/// this limit, the oldest are dropped.
+/// Maximum number of old events of [`EventClass::Change`]. [`EventClass::Ballot`] has its own limit of the same size.
+/// Beyond the limit, the oldest are dropped.
 ///
 /// These events never expire by age, so that the current leader's election can always be replayed.
 const MAX_RARE_EVENTS: usize = 6_000;
@@ -69,7 +69,7 @@ struct EventSource {
     ahead_us: i64,
     append_term: u64,
     commit_term: u64,
-    /// `(time window, events kept from it so far)`, for the window whose events are being thinned out to a sample.
+    /// The state of sampling old events: `(current time window, events kept from it so far)`.
     window: (i64, usize),
 }
 
@@ -205,8 +205,8 @@ impl Archive {
         queue.push_back(kept);
     }
 
-    /// Decides whether an old event stays in the sample that the archive keeps. Each node gets an equal share of
-    /// `MAX_EVENTS_PER_WINDOW`. Counts the event towards that share, and returns `false` if the share is used up.
+    /// Returns whether an old event is kept in the archive's sample, and counts it if so. Each node can use an equal
+    /// share of `MAX_EVENTS_PER_WINDOW`.
     fn admit_to_window(&mut self, kept: &ArchivedEvent) -> bool {
         let share = MAX_EVENTS_PER_WINDOW / self.sources.len();
         let window = kept.at_us.div_euclid(WINDOW_US);

@@ -1,4 +1,4 @@
-//! Caches the ids of *older jobs*. An older job was enqueued before its queue began to store job details (cards).
+//! Caches the ids of *older jobs*: those enqueued before their queue began to store job details.
 //!
 //! The replicated state does not contain these ids. Without the cache, each request for an unknown id would reread all
 //! older jobs from the log.
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_state::WakeupHash;
 
-/// The cached job ids, keyed by `(queue name, group id)`. Only jobs from before their queue began to store job details
-/// are cached. A queue's entry is removed when it has no such jobs left.
+/// A cache of the ids of older jobs: those enqueued before their queue began to store job details. Keyed by `(queue
+/// name, group id)`. A queue's entry is removed when it has no older jobs left.
 pub(crate) type OlderIds = BTreeMap<(String, u64), CachedJobIds>;
 
 pub(crate) struct CachedJobIds {

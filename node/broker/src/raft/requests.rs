@@ -50,11 +50,11 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // The leader is handing over, so the vote must not wait for its lease to expire. The Raft engine allows
-            // that only if the request names the leader that is handing over. Wiber's request does not name it, so fill
-            // in the leader that this node follows.
+            // The leader is handing over, so vote without waiting for its lease to expire. The Raft engine allows that
+            // only if the request names the leader. Wiber's request does not, so fill in the leader that this node
+            // follows.
             //
-            // Bypassing the lease is safe: it only prevents needless elections, and no read relies on it.
+            // This is safe: the lease only prevents needless elections, and no read relies on it.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(engine_stopped_error)?);
         }
@@ -156,8 +156,8 @@ fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
     openraft::raft::VoteRequest::new(to_engine_vote(from.vote), from.last.map(to_engine_log_id))
 }
 
-/// Converts the engine's result into a reply. For a conflict, the engine's hint is dropped, because the frame has no
-/// field for it. Without the hint, the leader finds the last common entry by binary search.
+/// Converts the Raft engine's result into a reply. If the logs conflict, the engine adds a hint where they diverge, but
+/// the reply has no field for it. So the leader finds the last common entry by binary search.
 fn append_reply(result: &AppendResult<TypeConfig>) -> AppendReply {
     match result {
         Ok(log_id) => AppendReply::Stored(from_log_ids(log_id.as_ref())),

@@ -10,8 +10,8 @@ use wiber_protocol::record::{Batch, Extras, Origin, Record};
 
 use super::live::LiveReader;
 
-/// Reads the delayed records at the log positions in `due`, and returns a copy of each without the delay. Publishing a
-/// copy releases its delayed record. Blocks on disk reads.
+/// Reads the delayed records at the log positions in `due`, and returns a copy of each without the delay. The caller
+/// publishes the copy to end the delay. Blocks on disk reads.
 pub(crate) fn read_release_copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
     let mut found = BTreeMap::new();

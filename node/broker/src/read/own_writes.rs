@@ -1,9 +1,9 @@
 //! Lets a connection read its own writes on a follower. The leader can return a write's result before the follower has
 //! applied the write, so the next read has to wait.
 //!
-//! After a publish, reads wait until the follower has applied the message's Lamport time. Waiting for the offset would
-//! not work, because a topic's offsets can restart at 1. Other writes return no log position, so after those the next
-//! read waits for the leader's read index.
+//! After a publish, it waits until the follower has applied the message's Lamport time. The offset would not do,
+//! because a topic's offsets can restart at 1. Other writes return no log position, so the read waits for everything
+//! that the leader has committed.
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -23,8 +23,8 @@ pub struct OwnWrites(Mutex<Writes>);
 struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
-    /// The highest Lamport time among the entries that were dropped from `messages`. Their topics are no longer known,
-    /// so every read waits until this time is applied.
+    /// The highest Lamport time that was dropped from `messages`. Its topic is forgotten, so reads of all topics wait
+    /// until this node has applied that time.
     of_other_topics: Option<u64>,
     needs_read_index: bool,
 }
@@ -70,8 +70,8 @@ impl OwnWrites {
         }
     }
 
-    /// Makes the next read see this connection's writes whose log position is unknown. If there is such a write, waits
-    /// until this node has applied everything that the leader has committed.
+    /// Lets the next read see this connection's own writes, even those whose log position is unknown. If there are any,
+    /// waits until this node has applied everything that the leader has committed.
     pub(crate) async fn await_changes(&self, replica: &Replica) {
         if std::mem::take(&mut self.0.lock().needs_read_index) {
             // Ignore a failure, because local reads must also work without a leader.

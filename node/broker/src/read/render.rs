@@ -17,8 +17,8 @@ use super::fetch::FetchError;
 /// hundred entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// When the lines of a log entry are cached, the lines of entries this many indexes earlier are evicted. Otherwise,
-/// unused lines would pile up for hours on a node with few subscribers.
+/// Caching a log entry's lines evicts the entries that are this many indexes older. Otherwise unused lines would pile
+/// up for hours on a node with few subscribers.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
 /// The formatted lines of one log entry's records, for a topic or a pattern. Deleted records are included, so each
@@ -74,8 +74,8 @@ impl Lines {
 
 pub(super) struct SharedPage {
     pub topic: String,
-    /// Another cursor can reuse the page only if these three values match: `(last applied entry, cursor's offset,
-    /// topic's created_index)`.
+    /// `(last applied entry, cursor's offset, topic's created_index)`. Another cursor can reuse the page only if all
+    /// three match.
     pub place: (Option<LogId>, u64, Option<u64>),
     /// The cursor's offset after the page.
     pub next: u64,

@@ -15,10 +15,10 @@ use wiber_state::{Command, Key, Selector, State};
 
 use crate::rpc::link::Link;
 
-/// Maximum number of requests for future messages that the leader keeps. It refuses any more. A delivery without such a
-/// request cannot share its message's commit, and needs one of its own.
+/// The leader keeps at most this many requests for future messages, and refuses the rest. Such a request lets a message
+/// and its delivery share one commit. Without it, the delivery needs a second commit.
 const MAX_ADVANCE_REQUESTS: usize = 128;
-/// How many records at the start of each batch the leader checks against the requests that wait for future messages.
+/// The leader matches requests for future messages against only the first records of each batch. This is how many.
 const COMPARED_RECORDS: usize = 32;
 /// How long the leader remembers a request for future messages after the request has expired. During this time, the
 /// requesting node can still learn that its request never reached the log.
@@ -88,9 +88,8 @@ impl AdvanceRequests {
         self.0.lock().is_empty()
     }
 
-    /// Removes and returns the advance requests that match a message in `records`. The caller appends them after
-    /// `records`. Returns at most one request per consumer: if several nodes wait for the same consumer, the node whose
-    /// turn is next wins.
+    /// Removes and returns the waiting requests that one of `records` can serve. The caller appends them after
+    /// `records`. If several nodes wait for the same consumer, returns only the request of the node whose turn is next.
     pub(super) fn take_matching(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();

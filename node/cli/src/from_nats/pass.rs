@@ -45,7 +45,7 @@ pub(super) struct SourceState {
 }
 
 impl SourceState {
-    /// Returns whether the source's clients have changed anything since the start of the pass.
+    /// Returns whether the source's clients have changed anything since this round of copying began.
     pub(super) async fn has_changed(&self, source: &mut Source) -> anyhow::Result<bool> {
         let (then, name) = (&self.stream, self.stream.name());
         let now = source.stream(name, false).await?;

@@ -13,7 +13,7 @@ pub(super) struct RecordOptions {
     /// End the key, so that it has no value. Needs no message
     #[arg(long, requires = "key")]
     end_key: bool,
-    /// Store the message only if the key's value has the offset N (0: only if the key has no value)
+    /// Store the message only if the key's current value is at offset N. With 0, only if the key has no value
     #[arg(long, value_name = "N", requires = "key")]
     expect_key: Option<u64>,
     /// Delete each record after this time, such as `30s` or `1h`

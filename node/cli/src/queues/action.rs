@@ -33,7 +33,7 @@ pub(super) enum QueueAction {
     Resume {
         #[command(flatten)]
         queue: QueueName,
-        /// Also end what workers have deferred, in the queue and its lanes, and run all retrying jobs now
+        /// Also end the delays that workers have requested for the queue and its lanes, and run all retrying jobs now
         #[arg(long)]
         now: bool,
     },
@@ -66,7 +66,8 @@ pub(super) enum QueueAction {
         #[command(flatten)]
         change: LaneChange,
     },
-    /// Take a queue off the list of what needs attention: lost and dead jobs until there are new ones, the rest for 24 hours
+    /// Take a queue off the list of what needs attention. Lost and dead jobs are hidden until there are new ones. Other
+    /// problems are hidden for 24 hours
     #[command(after_help = exit_codes!("if these harms are dismissed, and no others", "if not"))]
     Dismiss {
         #[command(flatten)]

@@ -56,8 +56,8 @@ impl Publish {
     /// Returns the message that stores the result of `job`, with an empty value. Returns `None` if the job asks for no
     /// result.
     ///
-    /// [`crate::Worker`] stores results by itself. A worker that pulls its jobs sets the value with [`Self::body`], and
-    /// adds the message to its [finish](crate::Group::finish).
+    /// [`crate::Worker`] stores results by itself. If you pull jobs yourself, set the value with [`Self::body`], and
+    /// pass the message to [`finish`](crate::Group::finish).
     pub fn result_of(job: &RecordDetails) -> Option<Self> {
         let ttl = result_ttl_of(job)?;
         let result = Self::new(results_topic(&job.topic), Bytes::new())
@@ -109,8 +109,8 @@ impl Client {
 }
 
 impl QueueHandle {
-    /// Returns a handle for awaiting the result of a job that was enqueued with [`Publish::ask_result`], like
-    /// [`Client::result_of`].
+    /// Like [`Client::result_of`]: returns a handle for awaiting a job's result. The job must have been enqueued with
+    /// [`Publish::ask_result`].
     pub fn result_of(&self, job: &Published) -> AwaitedResult {
         let awaited = self.group.client.result_of(&self.group.topic, &job.id);
         awaited.offset(job.offset).group(QUEUE_GROUP)

@@ -14,8 +14,7 @@ const SMALL_PAGE_BYTES: usize = 1 << 20;
 /// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// If no strong read has received a record for this long, the cluster might have lost its majority. Strong reads then
-/// give up the memory that they have reserved or are waiting for. That leaves it to local reads, which need no
-/// majority.
+/// release their memory and stop waiting for more, so that local reads can use it. Local reads need no majority.
 const STRONG_READ_STALL_TIMEOUT: Duration = Duration::from_millis(200);
 const NO_MEMORY_MESSAGE: &str = "other reads and slow clients use up the memory for pages; try again later";
 
@@ -64,9 +63,8 @@ impl Inner {
         }
     }
 
-    /// Reserves memory for a page, and reads the page. If memory for a large page is not available at once, first tries
-    /// a small page, because most pages are far below their size limit. Waits for the large reservation only if the
-    /// small page was not enough.
+    /// Reserves memory for a page, and reads the page. If memory is short, first tries a small page, which is usually
+    /// enough. Only if it is not, waits for the memory for a large page.
     async fn read_with_reservation(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
             let _room = reserve_memory(meter, Need::Page).await?;

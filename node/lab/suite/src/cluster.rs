@@ -227,8 +227,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the last line that the nodes wrote to stderr, for an error message. If several nodes wrote there, uses
-    /// the last of these nodes.
+    /// Returns the last line of a node's stderr, for an error message. Uses the last node in the list that wrote
+    /// anything.
     pub(super) fn last_error_line(&self) -> String {
         let read = |at| fs::read_to_string(self.launcher.stderr_file(at)).unwrap_or_default();
         let said: String = (0..self.nodes.len()).map(read).collect();

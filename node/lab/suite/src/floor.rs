@@ -1,4 +1,4 @@
-//! Measures the floor: the speed of the disk and of the loopback interface without a cluster.
+//! Measures the speed of the disk and of the loopback interface without a cluster. No cluster can be faster.
 
 use std::{
     fmt,

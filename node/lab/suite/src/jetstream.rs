@@ -1,5 +1,5 @@
-//! Measures NATS `JetStream` with the loads of the speed rows: three servers, and one stream with three replicas.
-//! Then the same client runs the same loads against the NATS port of Wiber.
+//! Compares NATS `JetStream` with Wiber's NATS port, using the same client and the loads of the speed benchmarks.
+//! `JetStream` runs on three servers, with one stream of three replicas.
 
 use std::{
     fs::{self, File},

@@ -28,8 +28,8 @@ use crate::{
 
 /// The producer sends this many jobs at once. It stays at most two such rounds ahead of the worker.
 const JOBS_PER_ROUND: u64 = 10_000;
-/// Only runs of at least this many jobs are checked for growth. The check splits the run into ten periods and compares
-/// them. The log is cleaned 64 MiB at a time, and in a shorter run a single cleaning would distort its period.
+/// Runs with fewer jobs are not checked for growth. The check compares ten periods of the run. The log is cleaned 64
+/// MiB at a time, so in a short run one cleaning would distort a whole period.
 const MIN_JOBS_FOR_GROWTH_CHECK: u64 = 10_000_000;
 const MAX_GROWTH_FACTOR: f64 = 1.2;
 const MAX_MEMORY_MB: f64 = 350.0;
@@ -37,13 +37,13 @@ const MAX_JOB_START_MS: f64 = 50.0;
 const PROBES: usize = 200;
 const MONTH_MS: u64 = 30 * 86_400_000;
 
-/// Pass jobs through a queue of a private cluster, and fail if it grows or gets slow
+/// Send jobs through a queue on a private cluster, and fail if the cluster keeps growing or gets slow
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct QueueOptions {
     /// The parts to run [default: all]
     #[arg(value_name = "PART")]
     parts: Vec<Part>,
-    /// The number of jobs, each with a key of its own, that pass one stuck job
+    /// How many jobs to send through the queue while one job is stuck. Each has its own key
     #[arg(long, default_value_t = 25_000_000)]
     jobs: u64,
     /// The number of jobs that retry at once, and of those that sleep
@@ -52,7 +52,7 @@ pub(super) struct QueueOptions {
     /// Give each retrying or sleeping job a key of its own, and keep the order of keys
     #[arg(long)]
     retrying_keys: bool,
-    /// The number of jobs with results that pass a cluster with the limits of docs/production.md
+    /// How many jobs with results to send through a cluster that has the limits of docs/production.md
     #[arg(long, default_value_t = 10_000_000)]
     with_results: u64,
     /// The number of children of one parent

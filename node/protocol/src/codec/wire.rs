@@ -48,7 +48,8 @@ macro_rules! put {
     ($out:expr, $($value:expr),+ $(,)?) => {{ $($crate::codec::Wire::<$crate::codec::Compact>::put(&$value, $out);)+ }};
 }
 
-/// Implements [`Wire`] in a style. `as` gives one field another style.
+/// Implements [`Wire`] for the listed types. The first word is the *style*, which selects how numbers are encoded. `as`
+/// gives one field another style.
 ///
 /// ```text
 /// wire! { Compact:
@@ -57,8 +58,9 @@ macro_rules! put {
 ///     enum Place [Waiting, Held]
 /// }
 /// ```
-/// `Level[7]` stands for the value `Level(7)`. An enum in brackets has no fields, and lists its variants as they are declared.
-/// The fields of a struct behind a `;` are not written, and are read as their defaults.
+/// `Level[7]` stands for the value `Level(7)`. Brackets, as in `Place`, are for an enum without fields: list its
+/// variants in the order of their declaration. In a struct, fields listed after a `;` are not encoded, and decode as
+/// their defaults.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! wire {
@@ -154,7 +156,7 @@ wire_with! { Fixed, u32, |number, out| out.put_u32_le(*number), |reader, what| r
 wire_with! { Fixed, u64, |number, out| out.put_u64_le(*number), |reader, what| reader.u64(what) }
 wire_with! { Fixed, u128, |number, out| out.put_u128_le(*number), |reader, what| reader.u128(what) }
 
-/// Implements [`Wire`] for a generic type. The implementation covers every style that all of the type's parameters
+/// Implements [`Wire`] for a generic type, in every number encoding (`Compact`, `Fixed`) that its type parameters
 /// support.
 macro_rules! in_every_style {
     ($([$($item:ident $(: $bound:ident)?),*] $name:ty, |$own:ident, $out:ident| $put:expr, |$reader:ident, $what:ident| $read:expr;)+) => {$(

@@ -72,7 +72,7 @@ pub fn people_of(topic: &str) -> Option<[Cow<'_, str>; 2]> {
     })
 }
 
-/// Returns 0 if `person` is the first of the [`people_of`] the topic, 1 if the second, and otherwise `None`.
+/// Returns the position of `person` among the topic's two people ([`people_of`]): 0, 1, or `None` for anyone else.
 pub fn side_of(topic: &str, person: &str) -> Option<usize> {
     people_of(topic)?.iter().position(|name| name == person)
 }
@@ -151,7 +151,7 @@ pub struct Conversation {
     pub topic: String,
     /// The other person.
     pub with: String,
-    /// The canonical topic of the two people's conversation. Only present if `topic` spells their names in another way.
+    /// The standard name of these two people's topic, with their names sorted. Only present if it differs from `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorted_topic: Option<String>,
     pub high_watermark: u64,

@@ -50,9 +50,8 @@ class Declarations:
     async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
         """Declares a queue, unless it is declared already.
 
-        `trust` is the number of seconds for which a declared queue is assumed to exist. After that time, checks
-        again that it does. A `PUBLISH` needs this check: if the queue was deleted, the command would create a
-        plain topic, which never deletes done jobs.
+        If the last check is more than `trust` seconds old, checks that the queue still exists. Otherwise a
+        `PUBLISH` to a deleted queue would create a plain topic, which never deletes done jobs.
         """
         known = self._known.get(declaration)
         declared = self._known[declaration] = known or _Declared()

@@ -53,8 +53,8 @@ def own_causes(error: BaseException) -> Iterator[WiberError]:
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Returns whether a step failed because the library or the cluster refused something that it produced: its
-    value, or a message.
+    """Returns whether a step failed because its value or one of its messages was refused, by the library or by the
+    cluster.
     """
     is_invalid = any(_INVALID in vars(cause) for cause in _causes(error))
     return is_invalid or any(cause._is_final and not cause._join for cause in own_causes(error))

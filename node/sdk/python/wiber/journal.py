@@ -127,11 +127,10 @@ class Journal:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write_staying(self, write: Write) -> str:
-        """Sends a wait for a signal or for child jobs, with `--stay`. A job with a unique name or a key then goes
-        to sleep only after its handler has ended.
+        """Asks the cluster to let the job wait for a signal or for child jobs.
 
-        If the job slept at once, a cancellation could free the name and the key while the handler's `finally`
-        blocks are still running.
+        With `--stay`, a job that has a unique name or a key sleeps only after its handler has ended. Otherwise a
+        cancellation could free the name or the key while the handler's `finally` blocks still run.
         """
         if self._cluster not in _KNOW_STAY:
             if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:
@@ -154,8 +153,8 @@ class Journal:
         options |= {"type": content_type, **_progress_options(write.progress), "with": len(write.messages) or None}
         rest = joined(body + b"\n", [message.encode(message.id) for message in write.messages])
         if write.may_sleep:
-            # This request can put the job to sleep, and the job can be woken and delivered again before the answer
-            # arrives. That delivery must start a new run of the handler, so stop this run from adopting its receipt.
+            # Stop this run of the handler from taking over later deliveries. The request can put the job to sleep, and
+            # the job can be delivered again even before the answer arrives. That delivery must start a new run.
             lease.takes_receipts = False
         try:
             answer: str = await self._ask(
@@ -218,8 +217,8 @@ class Journal:
         raise self._end(JobLost("the job is no longer this worker's, and may run elsewhere"))
 
     async def _has_slept(self, receipt: str) -> bool:
-        """Returns whether the receipt expired because this very request has already put the job to sleep. That
-        happens if an earlier copy of the request took effect but its answer was lost.
+        """Returns whether the receipt is no longer valid because the job already sleeps as requested. That happens
+        if the request was sent before and took effect, but its answer was lost.
         """
         try:
             answer = await self._cluster.ask(line("RECEIPT", self._job.topic, GROUP, receipt=receipt), reads=True)

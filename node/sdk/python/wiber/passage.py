@@ -1,9 +1,10 @@
-"""One run of a handler (a *passage*), from its first line until it ends or its job sleeps.
+"""One run of a handler, from its first line until it ends or its job sleeps.
 
-A handler's steps can run concurrently, in threads or tasks. No step's value can be stored once the job sleeps or
-the attempt ends. So both first wait for the running steps, and no step begins while a sleep is being decided.
+A handler's steps can run concurrently, in threads or tasks. Their values cannot be stored after the job has gone
+to sleep or the attempt has ended. So the run first waits for the running steps, and starts no new step while it
+decides whether to sleep.
 
-A sleep also waits for any `join` call that is still sending its child jobs, so that those children run during
+Before sleeping, it also lets every `join` call finish sending its child jobs, so that the children run during
 the sleep.
 
 The coroutines in this module run on the library's loop. The plain methods run in the handler's threads.
@@ -100,12 +101,14 @@ class Passage:
             self.calls.discard(own)
 
     def holds_up(self, name: str) -> bool:
-        """Returns whether other work must end before the job can sleep in the wait or `join` call `name`."""
+        """Returns whether the job must finish other work before it can sleep. `name` names the call that wants to
+        sleep.
+        """
         return bool(self.running or self.listing - {name})
 
     def release(self, work: object) -> None:
-        """Marks `work` as ended. It is a running step, or the name of a `join` call that was sending its child
-        jobs.
+        """Marks `work` as ended. `work` is either a running step, or the name of a `join` call that was enqueuing
+        child jobs.
         """
         self.running.discard(work)
         self.listing.discard(work)
@@ -136,11 +139,10 @@ class Passage:
             logging.getLogger("wiber").warning(text, self.job._title, kind, name, pause)
 
     def warn_of_strays(self) -> None:
-        """Warns about messages that may be lost: those added while a step or a `join` call ran, but outside its
-        context.
+        """Warns about messages that may be lost, after a run that did not complete the job.
 
-        Called after a run that did not complete the job, and so did not store these messages. Later runs skip
-        the steps and `join` calls that are already stored, so they would not add the messages again.
+        A message is at risk if it was added during a step or a `join` call, but outside its context. This run
+        did not store the message. Later runs skip that step or call, so they will not add it again.
         """
         strays, self.strays = self.strays.copy(), {}
         if lost := {name: topic for name, topic in strays.items() if name in self._names}:
@@ -163,8 +165,8 @@ class Passage:
             return await self.ask(wanted)
 
     async def write(self, write: Write) -> Any:
-        """Stores a step, a wait or a batch of child jobs, and returns the stored document. Returns `None` if the
-        caller already has the step's value, or if more batches of children follow.
+        """Stores a step, the start of a wait, or a batch of child jobs. Returns what the cluster has stored for it.
+        Returns `None` if the caller already has the step's value, or if more batches of children follow.
         """
         progress = None if self._reported == self._stored else self._reported
         try:
@@ -182,8 +184,8 @@ class Passage:
         return await self.ask(Find(write.kind, write.name))
 
     async def write_alone(self, write: Write, earlier_failure: BaseException | None) -> Any:
-        """Like `write`, for a wait or a batch of child jobs. If the write can put the job to sleep, first lets the
-        steps that run concurrently end.
+        """Like `write`, for a request that starts waiting or that adds child jobs. If the request can put the job
+        to sleep, first lets the other running steps end.
         """
         if write.may_sleep:
             await self.wait_for_others(write.name)

@@ -1,7 +1,8 @@
 """Runs jobs in child processes, one job in each, so that a crash or a kill hits no other job.
 
-The parent keeps the memberships and the leases. A child is a new interpreter that loads the program itself, so it
-inherits no connection and no lock. Only the library's own objects are pickled, on a private pair of sockets.
+Only the parent process joins queues and holds the jobs' leases. A child is a new interpreter that loads the
+program itself, so it inherits no connection and no lock. The two talk over a private pair of sockets, and pickle
+only the library's own objects.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Shares the child processes of `--processes` among several queues, so that jobs do not wait in this worker for a
 busy child.
 
-The cluster limits each queue membership separately, and an idle worker must listen to all its queues. So a job
-can arrive when no child is free. The job's queue then *rests*: the worker returns the job to the cluster as
-undelivered, and stops consuming from that queue. As children become free, the resting queues rejoin in turn. A
-queue that rejoins limits its jobs in flight to the number of free children.
+The cluster limits the worker's jobs for each queue separately, and an idle worker must listen to all its queues.
+So a job can arrive when no child is free. The worker then returns the job as undelivered, and stops taking jobs
+from that queue: the queue *rests*. As children become free, the worker rejoins the resting queues in turn, and
+asks for only as many jobs as it has free children.
 
-A returned job still counts towards its queue's rate limit. So a rate-limited queue starts resting before a
-surplus job arrives. If a surplus job arrives anyway, the worker keeps it.
+A returned job still counts towards its queue's rate limit. So a rate-limited queue rests before a surplus job
+arrives. If one arrives anyway, the worker keeps it.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ class Turns:
         self._timer: asyncio.TimerHandle | None = None
 
     def limit(self, concurrency: int, running: set[Lease], settings: dict[str, Any]) -> int:
-        """Returns the maximum number of jobs in flight for a queue whose turn has come again."""
+        """Returns how many jobs the worker may hold from a queue when it is that queue's turn again."""
         is_alone = not (self._resting or any(of.held for of in self._open))
         if is_alone and self._has_fast_turnover and not _has_rate(settings):
             # This queue is busy and no other queue is active, so allow its full concurrency. Limiting it to the free

@@ -458,7 +458,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   async #ask<T>(verb: string, changes: boolean, options?: Record<string, unknown>): Promise<T> {
     const command = line([verb, this.name, GROUP], options);
-    // Changing a lane needs the full declaration, because a lane's settings depend on those of its queue.
+    // To change a lane, send all of the queue's declared settings first, because the lane's settings depend on them.
     const needs = [verb === "LANE" ? this.declaration : this.client.cluster.declarations.forReader(this.declaration)];
     return (await this.client.cluster.ask(command, { changes, needs })).document();
   }

@@ -27,14 +27,14 @@ export class Scope {
    */
   isRefused = false;
   /**
-   * The messages that are enqueued as a side effect while an iterable yields child jobs. They are stored in an
-   * extra step, because later runs of the handler skip the iterable and would not enqueue them again.
+   * Messages that an iterable of child jobs enqueues as a side effect. Later runs of the handler skip the iterable
+   * and would not enqueue them again, so they are stored in an extra step.
    */
   listed: Batch | undefined;
   /**
-   * The messages that were enqueued while this scope's code ran, but by callbacks outside any step's async context.
-   * For now they are in the batch that is stored when the job ends, which is the map's value. `adopt` moves them to
-   * the step's batch.
+   * Messages that were enqueued while this scope ran, but from callbacks outside any step's async context. Each
+   * maps to the batch that holds it for now: the one stored when the job ends. `adopt` moves them to the step's
+   * batch.
    */
   readonly loose = new Map<Part, Batch>();
   readonly outer: Scope | undefined = runningScope();
@@ -67,8 +67,8 @@ export class Scope {
   }
 
   /**
-   * Moves the messages in `loose` to `batch`, out of the batch that is stored when the job ends. Skips those that
-   * another step has already moved.
+   * Moves the messages in `loose` from the job's final batch to `batch`. Skips those that another step has already
+   * taken.
    */
   adopt(batch: Batch): void {
     for (const [part, finish] of this.loose) {
@@ -83,9 +83,8 @@ export class Scope {
    * they are stored even if the caller does not await the enqueue.
    */
   async hold(messages: Message[]): Promise<Stored[]> {
-    // Use random ids instead of the numbered ids of `newId`. These messages are stored only when the step ends, which
-    // can be long after this process has stored an id with a higher number. The cluster would then refuse the lower
-    // number.
+    // Use random ids, not the increasing ids of `newId`. These messages are stored only when the step ends. By then
+    // this process may have stored higher ids, and the cluster could refuse a lower one as too old.
     const parts = messages.map((message) => ({ message, id: message.id ?? crypto.randomBytes(12).toString("hex") }));
     this.batch?.add(parts);
     try {
@@ -106,8 +105,8 @@ export function runningScope(store?: StepStore): Scope | undefined {
 }
 
 /**
- * Returns the running step, if any, together with which a new message must be stored. `target` limits the search: a
- * cluster to the steps of jobs in that cluster, and a `StepStore` to the steps of its own job.
+ * Returns the running step that a new message must be stored with, if any. If `target` is a cluster, only the steps
+ * of that cluster's jobs count. If it is a `StepStore`, only the steps of its job count.
  */
 export function stepFor(target: Cluster | StepStore): Scope | undefined {
   for (let scope = current.getStore(); scope; scope = scope.outer) {

@@ -7,7 +7,7 @@ import { OutcomeUnknown } from "./errors.js";
 import { newId } from "./line.js";
 import { allReady, joined, MAX_BATCH, type Message } from "./message.js";
 
-/** The maximum size of a batch from `pieces`. It is half of the lowest batch size limit that a node can have. */
+/** The maximum size of a batch from `pieces`: half of the lowest limit that a node can have. */
 export const PIECE_BYTES = 1 << 20;
 
 /** The answer for one message. */
@@ -28,10 +28,9 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
     return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
   }
   const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
-  // Do not report a duplicate if the library generated the id for this call: only a retry of this call can have stored
-  // that id.
+  // A job's serial number is twice its offset, unless the job is delayed.
   //
-  // The offset is derived from the job's serial number, which is twice the offset unless the job is delayed.
+  // Do not report a duplicate if the library generated the id, because only a retry of this call can have stored it.
   const offset = serial % 2 === 0 ? serial / 2 : undefined;
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }

@@ -67,8 +67,8 @@ const WATCH_MS = 50;
 /** When a shutdown's `graceMs` has passed, a handler gets this much more time to stop. */
 const AFTER_GRACE_MS = 1_000;
 /**
- * How much longer than `AFTER_GRACE_MS` the worker keeps trying to report a job's outcome. This is long enough for a
- * leader election to finish.
+ * After `AFTER_GRACE_MS` has passed, the worker keeps trying to report a job's outcome for this long. That is
+ * enough for a leader election.
  */
 const ANSWER_MS = 3_000;
 /**
@@ -226,8 +226,8 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#stuck.add(giveUp);
     ended.listen(() => this.#stuck.delete(giveUp));
     this.#context.permits.leave();
-    // Rejoin the queue. The current membership still counts the stuck job against the worker's concurrency. A new
-    // membership does not, so the worker can receive another job in its place.
+    // Rejoin the queue, because the cluster still counts the stuck job against this worker's concurrency. After
+    // rejoining, the worker can receive another job in its place.
     this.#mustRejoin = true;
     if (this.#stuck.size > MAX_STUCK) void this.stop();
   }
@@ -299,11 +299,10 @@ export class Worker<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Stores the worker's schedules in the cluster. Normally sets only the missing ones, so that it does not
-   * overwrite a newer worker's changes.
+   * Stores the worker's schedules in the cluster.
    *
-   * Sets all of them before the worker first joins the queue, and after a change of the cluster's id or of its
-   * support for log format 5.
+   * Sets all of them at the worker's start, and again if the cluster's id or its support for log format 5 changes.
+   * At other times sets only the missing ones, so that a newer worker's changes are not overwritten.
    */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;

@@ -8,15 +8,16 @@ use wiber_protocol::{ids::RaftId, pattern::Pattern};
 use super::{ConnectionId, Router, Subscribers};
 use crate::nats::outbox::Outbox;
 
-/// Maximum backlog for another node, in bytes. Above this size, messages for that node are dropped. Subscription
-/// changes must not be dropped, so the backlog can still grow. At twice this size the connection is closed, and the
-/// next connection resends all subscriptions.
+/// Maximum backlog for another node, in bytes. Above this size, messages for that node are dropped, but subscription
+/// changes are still queued. At twice this size the connection is closed, and the next connection resends all
+/// subscriptions.
 pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 
 pub(super) struct Link {
     pub outbox: Arc<Outbox>,
-    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`. `max_body_bytes` is the largest
-    /// message body that the other node accepts. It can exceed the limit for clients.
+    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`.
+    ///
+    /// The next field is the largest message body that the other node accepts. It can exceed the limit for clients.
     pub is_extended: bool,
     pub max_body_bytes: usize,
 }

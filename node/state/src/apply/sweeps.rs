@@ -1,7 +1,7 @@
-//! Runs the sweeps (`crate::sweeps`): large deletions from topics, consumers and streams.
+//! Carries out large deletions from topics, consumers and streams (`crate::sweeps`).
 //!
-//! Doing a large deletion in one entry would delay all other writes. So each entry has a `WorkBudget`, and a sweep that
-//! exhausts the budget continues in later entries.
+//! A large deletion in one log entry would delay all other writes. So each entry does a limited amount of work
+//! (`WorkBudget`), and later entries do the rest.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use crate::{
 const CONSUMER_UPDATE_DELAY_MS: u64 = 1_000;
 
 impl State {
-    /// Returns `None` while the deletion in `topic` that the log entry `log_index` requested is still running. Once it
-    /// is complete, returns how many records it deleted beyond the number already reported to the requester.
+    /// Returns the result of the deletion in `topic` that the log entry `log_index` requested, or `None` while it still
+    /// runs. The result is the number of deleted records that the requester has not been told about yet.
     pub fn finished_sweep_count(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted_deletions(topic, log_index)

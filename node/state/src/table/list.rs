@@ -7,8 +7,8 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::page::{MAX_ITEMS, Page};
 
-/// Returns the maximum number of items in a page. A simulation with tiny steps gets pages of 4 items, so that even
-/// short lists have several pages. Production code and this crate's unit tests use `MAX_ITEMS`.
+/// Returns the maximum number of items in a page: normally `MAX_ITEMS`. A simulation that shrinks the work limits
+/// (`has_tiny_steps`) gets 4, so that even short lists have several pages. This crate's unit tests never do.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4
@@ -33,8 +33,8 @@ pub(super) struct PackedList<const N: usize, const RANKED: bool> {
 struct ListedPage<const N: usize> {
     /// A lower bound for this page's keys. It is higher than all keys of earlier pages.
     first: u64,
-    /// The number of items before this page, plus a constant that is the same for all pages. Only the difference
-    /// between two pages' ranks is meaningful. Valid only if `RANKED` is true.
+    /// The number of items before this page, plus an offset that all pages share. So only differences between ranks are
+    /// meaningful. Valid only if `RANKED` is true.
     rank: usize,
     len: usize,
     page: Page<N>,

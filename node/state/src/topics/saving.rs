@@ -21,11 +21,11 @@ impl Topics {
         self.changed.len()
     }
 
-    /// Finishes the topics' part of the current index segment. Returns the encoded changes of the topics, and the rows
-    /// of the table that says which log entries hold their records.
+    /// Finishes the topics' part of the current index segment. Returns the topics' encoded changes, and a table of the
+    /// log entries that hold their records.
     ///
-    /// `rounded_ms` is set only in log format 1. It is the current time of the replicated clock, and is passed to
-    /// [`Topic::set_newest_span_time`].
+    /// `rounded_ms` is the replicated clock's time, for [`Topic::set_newest_span_time`]. It is set only in log format
+    /// 1.
     pub(crate) fn seal(
         &mut self,
         since: EncodingBaseline,

@@ -107,8 +107,7 @@ impl Machines {
         self.run_in_namespace(at + 1, what)
     }
 
-    /// Replaces the address of the node `at`'s machine with an address in the subnet number `network`, and returns the
-    /// new address.
+    /// Gives the machine of node `at` a new address in the subnet `network`, and returns that address.
     fn set_address(&self, at: usize, network: u8) -> IpAddr {
         let host = u8::try_from(at + 1).expect("few machines");
         if self.namespaces.is_empty() {

@@ -18,8 +18,8 @@ use crate::support::{
 
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
-/// The archive contains the same data twice, with these name suffixes. For the first set, log cleaning has copied the
-/// records and deleted their original log entries. The second set is still in its original entries.
+/// The archive holds two sets of the same data, whose names end in these suffixes. The first set has been moved by log
+/// cleaning. The second is still in its original log entries.
 pub(super) const NAME_SUFFIXES: [&str; 2] = ["", "2"];
 
 #[test]
@@ -64,8 +64,8 @@ pub(super) fn expected_json(archive: &str) -> Value {
     serde_json::from_slice(&expected).expect("JSON")
 }
 
-/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
-/// archive's total number of topics.
+/// Like [`check_released_data`], but also works for the archives of later releases, which contain more data. `topics`
+/// is the number of topics in the archive.
 pub(super) fn check_against(cluster: &Cluster, expected: &Value, topics: usize) {
     assert_eq!(expected["topics"].as_object().expect("topics").len(), topics);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

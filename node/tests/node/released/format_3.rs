@@ -56,8 +56,8 @@ pub(crate) fn check_released_data(cluster: &Cluster) {
 /// A function that ends the running job of a topic. It is given the job's receipt.
 pub(super) type EndJob = fn(&mut Conn, &str, &str);
 
-/// Like [`check_released_data`], but also for later archives, which contain the same data and more. `topics` is the
-/// archive's total number of topics.
+/// Like [`check_released_data`], but also works for the archives of later releases, which contain more data. `topics`
+/// is the number of topics in the archive.
 pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end_job: EndJob) {
     let answers = &expected["answers"];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -47,7 +47,8 @@ fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behi
     }))
 }
 
-/// Waits until the memory budget allows the reader's copy of a large record. The feed may drop the record meanwhile.
+/// Returns a page with one large record, once the memory budget has room for it. Returns `Obsolete` if the feed has
+/// dropped the record in the meantime.
 pub(super) async fn load_large_record(
     connection: Arc<Connection>,
     record: Weak<Record>,
@@ -125,8 +126,8 @@ async fn read_once(
         }
         other => other?,
     };
-    // If the node does not report when the topic was created, it uses an older log format. Offsets never restart in
-    // that format, so assume that it is the same topic.
+    // Check that the topic was not deleted and created again. An older log format does not report when a topic was
+    // created. But its offsets never restart, so treat the topic as the same.
     let is_same_topic =
         source.is_none_or(|(cluster, origin)| feed.incarnation().matches_node(&cluster, origin));
     let next = found.next_offset.min(offsets.end);

@@ -49,7 +49,7 @@ pub(super) enum RequestOrigin {
     ForeignHost(String),
     /// From another machine or through a proxy. Needs a token.
     Remote,
-    /// From a page of an allowed origin. Needs a token, and its cookie does not count.
+    /// From a page of another site that is on the list of allowed origins. Needs a token, and a cookie is not enough.
     OtherOrigin,
 }
 
@@ -115,8 +115,8 @@ impl RequestSource<'_> {
             if origin == url.origin().ascii_serialization() {
                 return true;
             }
-            // With a public URL, do not compare the origin with a `Host` that has no port. A proxy may have removed the
-            // port. The comparison would then accept pages from port 80 of the same host, which may be another site.
+            // With a public URL, reject a `Host` without a port, because a proxy may have removed the port. The
+            // comparison below would assume port 80, and so could accept another site on the same host.
             if host_port.is_none() {
                 return false;
             }

@@ -1,7 +1,7 @@
-//! Sends advisories and republished messages (together called *news*) to the subscribers of core NATS.
+//! Sends advisories and republished messages to the subscribers of core NATS.
 //!
-//! Every node produces the same news when it applies a log entry, but only the leader that wrote the entry sends them.
-//! So subscribers receive them in log order and at most once.
+//! Every node produces them when it applies a log entry, but only the leader that wrote the entry sends them. So
+//! subscribers receive them in log order and at most once.
 
 use wiber_protocol::record::Record;
 use wiber_state::{Advisory, StreamEvent};
@@ -17,8 +17,8 @@ impl Broker {
     /// Sends the advisories and republished messages of each applied entry that this node has written as the leader.
     /// Runs forever.
     pub(super) async fn publish_stream_events(&self, replica: &Replica, port: &dyn NatsPort) {
-        // Skip the entries that were in the log at startup. A restarted leader can continue its term, and would
-        // otherwise send the advisories and republished messages of those entries again.
+        // Skip the entries that were already in the log at startup. A restarted leader can continue its term, so it
+        // would otherwise send their events a second time.
         let replayed = replica.log.last().map_or(0, |last| last.index);
         loop {
             let (entry, all) = replica.deliveries.news.next().await;
@@ -37,7 +37,7 @@ impl Broker {
         }
     }
 
-    /// Sends an advisory to its core NATS subscribers. Storing the advisory in a stream is a separate leader task.
+    /// Sends an advisory to its core NATS subscribers. The leader stores the advisory in a stream separately.
     pub(super) fn send_advisory(&self, port: &dyn NatsPort, advisory: &Advisory) {
         let body = advisory::json(advisory, self.stamper.moment().corrected_us);
         port.advise(&advisory.subject(), body.as_bytes());

@@ -47,11 +47,10 @@ pub(super) struct LocalState {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// How far the search for new messages has got, as `(consumer's reset count, offset)`. There is no new message
-    /// below this offset.
+    /// The offset where the search for new messages continues, as `(consumer's reset count, offset)`.
     ///
     /// Resetting the consumer invalidates the offset. Widening its filter does not, so messages that the old filter
-    /// skipped are not delivered later.
+    /// skipped stay undelivered.
     pub searched: (u64, u64),
 }
 
@@ -135,14 +134,13 @@ impl NatsConsumer {
         !self.is_local && self.with_consumer_and_state(&self.own.lock(), is_behind) == Some(true)
     }
 
-    /// Returns `(number of deliveries, last delivered offset)` to send in a heartbeat, or `None` if no heartbeat should
-    /// be sent.
+    /// Returns `(number of deliveries, last delivered offset)` for a heartbeat.
     ///
-    /// There is no heartbeat if the clients could have missed a message. `is_current` helps to decide that: it is true
-    /// if this node had all committed entries a moment ago.
+    /// Returns `None`, for no heartbeat, if the clients could have missed a message:
     ///
-    /// A local (unreplicated) consumer also sends none while its deliveries fail. A replicated consumer still does,
-    /// because other nodes can deliver its messages.
+    /// - This node has no working leader.
+    /// - This node lacked committed entries a moment ago (`is_current` is false).
+    /// - Deliveries are failing, and the consumer exists only on this node, so no other node can deliver instead.
     pub fn heartbeat_position(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))

@@ -317,8 +317,8 @@ mod tests {
         assert!(only.starts_with("n1 is the only voter"), "{only}");
     }
 
-    /// Regression test: a member was removed while another member's disk was full. The change never ended, and the
-    /// cluster accepted no messages.
+    /// Regression test. A member was once removed while another member's disk was full. The removal never ended, and
+    /// the cluster accepted no messages.
     #[test]
     fn a_removal_is_refused_if_no_majority_of_the_rest_has_the_log() {
         let mut now = view_with_voters(&["n1", "n2", "n3"]);

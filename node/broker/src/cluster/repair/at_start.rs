@@ -20,11 +20,11 @@ use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
 /// The pause between two rounds of requests to the other nodes.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Missing answers are not reported during this many initial rounds of requests, because connecting to the other nodes
-/// takes a moment.
+/// The other nodes' silence is not reported during the first rounds of requests, because connecting takes a moment.
+/// This is the number of those rounds.
 const ROUNDS_BEFORE_WARNING: u32 = 5;
-/// Growth of the other nodes' logs shows that they have a leader. After seeing growth, this node assumes for this many
-/// rounds of requests that they still have a leader.
+/// When the other nodes' logs grow, they must have a leader. This node then assumes that they still have one for this
+/// many rounds of requests.
 const ROUNDS_ASSUMING_LEADER: u32 = 100;
 
 /// The inputs for repairing the log while the node starts.
@@ -103,8 +103,8 @@ impl StartupRepair<'_> {
 struct PeerLogGrowth {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
-    /// Counts down the polls of the other nodes since their longest log last grew. While it is above 0, this node
-    /// assumes that they have a leader.
+    /// For how many more polls this node assumes that the other nodes have a leader. Starts again whenever their
+    /// longest log grows.
     rounds_left: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Writes to the log the deliveries and dead letters that a group's coordinator has planned.
+//! Takes the deliveries and dead letters that a group's coordinator has planned, and writes them to the log.
 
 use std::sync::Arc;
 
@@ -18,11 +18,10 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// Limits the total size of the dead letters in one submission, in bytes. Once it is reached, the remaining dead
-/// letters wait for a later plan.
+/// Maximum total size of the dead letters in one write to the log. The rest wait for a later write.
 const DEAD_LETTER_BYTES: usize = 256 << 10;
 
-/// Writes to the log the deliveries and dead letters that one group's coordinator has planned.
+/// Takes the deliveries and dead letters that one group's coordinator has planned, and writes them to the log.
 #[derive(Clone)]
 pub(super) struct Proposer {
     pub replica: Arc<Replica>,
@@ -80,8 +79,8 @@ impl Proposer {
             records.push(self.build_op_record(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // `offsets` is empty if the log has already counted all these attempts. Commit the `Deliver` action anyway:
-            // the commit proves that this node is still the leader before it sends the records.
+            // Commit the `Deliver` action even if `offsets` is empty, which means that no attempt is left to count. The
+            // commit proves that this node is still the leader before it sends the records.
             let offsets = plan.uncounted_ranges();
             records.push(self.build_op_record(GroupAction::Deliver { offsets }));
         }
@@ -115,8 +114,8 @@ impl Proposer {
         self.stamper.group_op(&moment, self.key.0.clone(), op)
     }
 
-    /// Adds the plan's dead letters to `records`. Skips a dead letter if its original record is deleted. Stops when the
-    /// bodies reach [`DEAD_LETTER_BYTES`]. If an original record cannot be read, stops and returns `true`.
+    /// Adds the plan's dead letters to `records`, until their bodies reach [`DEAD_LETTER_BYTES`]. Skips those whose
+    /// original record is deleted. Returns `true` if it had to stop because an original could not be read.
     async fn add_dead_letters(&self, plan: &Plan, records: &mut Vec<Record>) -> bool {
         let (topic, group) = &self.key;
         let mut bytes = 0;

@@ -208,8 +208,7 @@ impl StreamConfig {
     /// Builds the operation that stores this configuration. `replaces` is the stream's current revision, or 0 for a new
     /// stream.
     ///
-    /// `is_open` says whether the cluster can use log format 3. If it can, a new stream with `max_age` measures the
-    /// ages of its messages by cluster time.
+    /// `is_open` is true if the cluster can use log format 3. A new stream then uses cluster time to enforce `max_age`.
     pub(crate) fn define_op(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {

@@ -1,7 +1,7 @@
-//! Chooses and tracks *followed* publishes. Every node traces every step of a followed publish, whatever the load.
+//! Chooses the publishes that every node traces in full, whatever the load. These are called *followed*.
 //!
-//! The node that receives a publish decides whether to follow it. A follower passes this decision to the leader by
-//! marking the `Forward` RPC as traced. The leader passes it to all nodes by setting a flag in the log entry.
+//! The node that receives a publish makes the choice. It tells the leader by marking the `Forward` RPC as traced. The
+//! leader tells all nodes with a flag in the log entry.
 
 use std::ops::RangeInclusive;
 
@@ -12,8 +12,8 @@ use wiber_protocol::{
 
 use super::Trace;
 
-/// Maximum number of followed log entries that a node remembers. Once an entry is forgotten, its events are sampled
-/// like all others.
+/// How many fully traced log entries a node remembers. Once an entry is forgotten, its events are sampled like all
+/// others.
 const FOLLOWED_ENTRIES: usize = 256;
 
 impl Trace {
@@ -22,8 +22,8 @@ impl Trace {
         self.0.permits.allow_following(self.monotonic_us())
     }
 
-    /// Marks the log entry at `index` as followed, so that its every step is traced. Removes the marks of all higher
-    /// indexes, because the append at `index` has replaced those entries.
+    /// Marks the log entry at `index` to be traced step by step. Removes the marks of all higher indexes, because the
+    /// append at `index` has replaced those entries.
     pub(crate) fn follow_entry(&self, index: u64) {
         let mut followed = self.0.followed.lock();
         let earlier = followed.partition_point(|known| *known < index);
@@ -48,8 +48,8 @@ impl Trace {
             || self.allow_local_event(kind)
     }
 
-    /// Like [`Self::sample_rpc`], but with a larger burst allowance if `is_followed`. So the RPCs of a followed publish
-    /// are still traced when other RPCs are already omitted.
+    /// Like [`Self::sample_rpc`], but allows a larger burst if the RPC belongs to a publish that is traced step by step
+    /// (`is_followed`). That trace then stays complete while other RPCs are dropped.
     pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
     }

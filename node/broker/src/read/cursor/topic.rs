@@ -166,8 +166,8 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // At offset 1, `query` does not check whether the topic was created again, so `created_index` can be outdated.
-        // Clear it in that case. Otherwise the next read, which does check, would fail.
+        // Forget `created_index` when leaving offset 1. Reads at that offset do not check it, so it can be outdated,
+        // and would then make the next read fail.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }

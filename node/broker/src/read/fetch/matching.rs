@@ -23,8 +23,7 @@ const SCAN_RECORDS: usize = 512;
 pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
-    /// The latest run of retention that is known to have deleted nothing that the reader needs. The same holds for all
-    /// earlier runs.
+    /// Up to and including this run of retention, nothing that the reader needs was deleted.
     pub(super) checked: Option<RetentionStep>,
 }
 
@@ -34,7 +33,7 @@ pub struct LogPlace {
 pub(crate) struct Matches {
     /// Log entries in order. Some of their records may be deleted.
     pub entries: Vec<MatchedEntry>,
-    /// Stored records in order, from a chunk or from a scan of the log.
+    /// Records that are already loaded, in order. They come from the log, or from a copy that log cleaning made.
     pub records: Vec<Committed>,
     /// The position in the log at which the next search starts.
     pub next: u64,
@@ -43,8 +42,8 @@ pub(crate) struct Matches {
 }
 
 impl LogPlace {
-    /// Returns false if retention has run since this position was last checked, or if `state` is not readable. Records
-    /// that the reader needs could then be gone, so the reader must call [`Replica::find_matches`] first.
+    /// Returns whether the reader can continue without calling [`Replica::find_matches`] first. It cannot if records
+    /// that it needs might be gone: retention has run since the last check, or `state` is not readable.
     pub(crate) fn is_checked(&self, state: &State) -> bool {
         self.checked == state.upkeep.ages.expired && state.is_readable()
     }

@@ -8,16 +8,16 @@
 use std::{collections::VecDeque, time::Duration};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(5);
-/// The forecast looks for steady growth in several windows of recent samples, called *stretches*. These are their
-/// lengths in samples, from half a minute to an hour.
+/// The forecast looks for steady growth in several windows of recent samples. These are their lengths in samples, from
+/// half a minute to an hour.
 const WINDOW_SAMPLE_COUNTS: [usize; 5] = [6, 24, 120, 360, 720];
-/// A forecast looks ahead at most this multiple of the time that its samples cover. For example, one hour of samples
+/// A forecast looks ahead at most this many times as long as its samples reach back. For example, one hour of samples
 /// can warn of a disk that will be full in a day.
 const LOOKAHEAD_FACTOR: u64 = 24;
 /// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
 const FOREIGN_USE_MIN_SAMPLES: usize = 120;
-/// The most nodes that are assumed to share one disk. With fewer than `FOREIGN_USE_MIN_SAMPLES` samples, the forecast
-/// assumes that the disk fills at most this many times as fast as this node's own data grows.
+/// At most this many nodes are assumed to share one disk. So until it has `FOREIGN_USE_MIN_SAMPLES` samples, the
+/// forecast caps the disk's fill rate at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
 /// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
 /// only while live records take less than half of the disk.

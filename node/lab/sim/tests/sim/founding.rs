@@ -33,8 +33,8 @@ fn has_stored_cluster(host: &Host) -> bool {
         .is_some_and(|identity| identity.cluster_id.is_some())
 }
 
-/// Crashes the node that founds the cluster, after its tasks were polled `polls` times. In a cluster of five, a second
-/// node fails with it. Returns `Break` if the other nodes had already applied the first entry.
+/// Crashes the node that creates the cluster, once its async tasks have been polled `polls` times. In a cluster of
+/// five, a second node fails too. Returns `Break` if the other nodes had already applied the first entry.
 async fn lose_founder(
     cluster: &Cluster,
     polls: u64,
@@ -85,8 +85,8 @@ async fn lose_founder(
     Ok(flow)
 }
 
-/// Repeatedly starts a new cluster and crashes the node that founds it, each time `stride` polls later than in the
-/// previous run. Returns the first failure. `WIBER_EVERY_MOMENT=1` sets the stride to 1.
+/// Repeatedly starts a new cluster and crashes the node that creates it. Each run crashes later, by `stride` polls of
+/// the node's async tasks. Returns the first failure. `WIBER_EVERY_MOMENT=1` sets `stride` to 1.
 fn first_failure(size: u16, stride: usize, returns_at_once: bool, broken: Option<Mutant>) -> Option<String> {
     catch_panics();
     let stride = std::env::var_os("WIBER_EVERY_MOMENT").map_or(stride, |_| 1);

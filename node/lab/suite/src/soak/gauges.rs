@@ -23,8 +23,8 @@ enum Gauge {
     Memory(u32),
     Descriptors(u32),
     Threads(u32),
-    /// The log's folder is measured separately from the index's, because the jumps in the log's size would hide a growing
-    /// index.
+    /// The log's folder. It is measured apart from the index's folder, because jumps in the log's size would hide a
+    /// growing index.
     Log(PathBuf),
     Index(PathBuf),
     Files(PathBuf),

@@ -72,8 +72,8 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check this
-        // even if no job to replace was found: that job could come earlier in the same batch, and not be stored yet.
+        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check even
+        // if there is nothing to replace yet, because an earlier job of the batch might be replaced.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -130,8 +130,8 @@ impl State {
             .collect();
         all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
-        // Look for an unfinished job that the new job duplicates. Two jobs do not count: a cancelled job that is still
-        // on a worker, because it will not do the work, and the running job that is enqueuing the new one.
+        // Look for an unfinished job that the new job duplicates. Ignore a cancelled job that is still on a worker,
+        // because it will not do the work. Also ignore the running job that is enqueuing the new one.
         let compared = if self.format.at_least(FLOWS_FORMAT) {
             all.len()
         } else {
@@ -282,8 +282,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // Carry over the enqueue time, the unique name and the steps that were stored while the job was delayed.
-            // Take the other fields from the message, because `backfill_delayed_card` does not store them.
+            // The job was delayed until now. Keep the enqueue time, the unique name and the steps from its old state.
+            // The other fields can be missing there (see `backfill_delayed_card`), so take them from the message.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -369,8 +369,8 @@ impl State {
         self.jobs.labels.text(card.user)
     }
 
-    /// Finds the queue's next delayed message after the id `after`, and creates its stored job state (its card) if it
-    /// has none. A message has none if it was stored before its queue began to keep such state.
+    /// Creates the stored job state of the queue's next delayed message after the id `after`, if that state is missing.
+    /// It is missing for messages from before the queue began to store job state.
     pub(super) fn backfill_delayed_card(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self

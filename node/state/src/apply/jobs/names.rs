@@ -1,10 +1,10 @@
 //! Passes a unique name from job to job.
 //!
-//! At most two jobs share a unique name: one may run, and its successor waits. (`is_name_taken` describes the one
+//! At most two jobs share a unique name: one can run, and its successor waits. (`is_name_taken` describes the one
 //! exception.)
 //!
-//! The successor is *held*: stored as a delayed message without a due time. It gets a due time once the first job has
-//! ended and no worker runs it any more. So to the delivery code, the successor is an ordinary delayed message.
+//! The successor is stored as a delayed message without a due time, so the delivery code needs no special case. It gets
+//! a due time once the first job has ended and no worker runs it any more.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
@@ -44,13 +44,12 @@ impl State {
 
     /// Returns whether the job in `slot` is dead and another job has since taken its unique name.
     ///
-    /// If the dead job still keeps its key locked (it is *parked*), two kinds of job do not count:
+    /// There are two exceptions while the dead job still blocks its key:
     ///
-    /// - A job that waits for the same key. Counting it would deadlock: it needs the dead job's key, and the dead job
-    ///   needs the name to be retried. After the retry, both jobs have the name, but the key's lock keeps them from
-    ///   running together.
-    /// - One delayed job, whose key is not known yet. It will wait for the retried job to end. If two delayed jobs have
-    ///   the name, it does count as taken.
+    /// - A job that waits for the same key does not take the name. Otherwise each job would wait for the other: one for
+    ///   the key, the other for the name. The shared key keeps them from running together.
+    /// - A single delayed job does not take the name, because its key is not known yet. It will wait for the retried
+    ///   job to end. Two delayed jobs do take the name.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         let Some(name) = self.dead_job_unique_name(number, slot) else {
             return false;
@@ -103,8 +102,8 @@ impl State {
         }
     }
 
-    /// Keeps the delayed job with the unique name `name` from becoming due. A retried job has taken that name back, and
-    /// must end first.
+    /// Holds back the delayed job with the unique name `name`, because a retried job has taken that name back and must
+    /// end first.
     pub(super) fn hold_successor(&mut self, number: u64, name: (u64, u64)) {
         let queue = self.jobs.register(number).queue.clone();
         let successor = self

@@ -87,8 +87,8 @@ impl State {
         })
     }
 
-    /// Marks the cancelled jobs among the job numbers `serials`, so that their workers kill them. This includes jobs
-    /// that an earlier request cancelled.
+    /// Tells the workers to kill the jobs in `serials` (job numbers) that are cancelled, whether by this request or an
+    /// earlier one.
     fn request_kills(&mut self, number: u64, serials: &[u64]) {
         for serial in serials {
             let slot = self.jobs.slot_of(number, *serial);
@@ -190,8 +190,8 @@ impl State {
                 offsets: offsets.to_vec(),
             },
         );
-        // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is already long, delete
-        // the job's message instead: a deleted job does not need an entry in the list.
+        // The group must remember each cancelled job in order to skip it, and that list is limited. If the list is
+        // already long, delete the job's message, so that there is nothing to skip.
         if self
             .consumers
             .get(&Key::queue(queue.clone()))
@@ -215,8 +215,8 @@ impl State {
         self.delayed.remove(&(topic.clone(), id.into()))
     }
 
-    /// For an `action` that retries dead jobs of a queue, returns a copy that omits each job whose unique name another
-    /// job now holds. Returns `None` for other kinds of action.
+    /// If `action` retries dead jobs of a queue, returns a copy without the jobs whose unique names are now taken.
+    /// Returns `None` for other actions.
     pub(in crate::apply) fn without_taken_names(&self, key: &Key, action: &WorkAction) -> Option<WorkAction> {
         let WorkAction::Settle {
             redrives: true,

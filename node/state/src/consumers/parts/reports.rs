@@ -41,7 +41,7 @@ pub(crate) enum JobEvent {
     /// The job's latest delivery was never sent to a worker.
     Unsent,
     AttemptEnded(AttemptOutcome),
-    /// The job was cancelled while a worker is running it. The job ends only when that attempt ends.
+    /// The job was cancelled while it was running. It ends only when that attempt ends.
     Doomed,
     Dead {
         letter: u64,
@@ -103,8 +103,8 @@ impl JobEvent {
             Transition::Doomed(EndReason::Cancelled) => Self::Doomed,
             Transition::Dead { letter, .. } => Self::Dead { letter },
             Transition::Unparked => Self::Unparked,
-            // A job that is done, cancelled or lost gets no event here. The group's ledger (its account of ended jobs)
-            // reports it instead, because the ledger also sees jobs that end before any delivery.
+            // The group's ledger of ended jobs reports jobs that are done, cancelled or lost. An event here would miss
+            // the jobs that end before their first delivery.
             _ => return None,
         })
     }

@@ -24,14 +24,14 @@ use crate::consumers::{
     parts::{backlog::max_search_steps, free_holders::FreeHolders, holders::Holder, pending::WaitReason},
 };
 
-/// If a group has only one worker, that worker still gets its full number of jobs until it has been silent for this
-/// many acknowledgement timeouts. It might just be collecting a batch before it answers.
+/// A group's only worker can stay silent for this many acknowledgement timeouts before it gets fewer jobs. It might
+/// just be collecting a batch before it answers.
 const BATCH_GRACE_TIMEOUTS: u64 = 3;
-/// About how many records can use up their attempts, one after another, before a group's only member counts as hung.
-/// That takes `HUNG_AFTER_RECORDS * max_deliveries` acknowledgement timeouts without an answer.
+/// A group's only member counts as hung after `HUNG_AFTER_RECORDS * max_deliveries` acknowledgement timeouts without an
+/// answer. By then, about this many records have used up their attempts.
 const HUNG_AFTER_RECORDS: u64 = 4;
-/// A job with stored steps is *set aside* if no worker that supports steps has free capacity. One round of deliveries
-/// stops after setting aside about this many jobs. It continues when the next log entry is applied.
+/// One round of deliveries stops after it has set aside about this many jobs, and continues with the next log entry. A
+/// job is *set aside* if it has stored steps, but no worker that supports steps is free.
 const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
@@ -73,9 +73,8 @@ impl Consumer {
             + (self.backlog.stored_position() - before.1).min(max_search_steps() as u64)
     }
 
-    /// Delivers jobs to the members, and returns the time of the next dispatch. Isolated jobs, which must run alone,
-    /// are delivered first. Then the responsive members receive jobs. The silent members, which have not answered since
-    /// a timeout, come last.
+    /// Delivers jobs to the members, and returns when to deliver next. Jobs that must run alone go first. Then the
+    /// responsive members get jobs, and last the members that have not answered since a timeout.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         let pulled_until_ms = self.puller_present_until_ms(now_ms);
@@ -89,8 +88,8 @@ impl Consumer {
             .deliver_round_robin(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        // No responsive worker supports steps, so the jobs with steps would wait for ever. Give them to a worker that
-        // has not answered since its last timeout.
+        // If no responsive worker supports steps, give the jobs with steps to an unresponsive one. Otherwise they would
+        // wait for ever.
         if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
             let silent = self.free_silent_members(emptying, true, now_ms, Holder::supports_steps);
             if !silent.is_empty() {
@@ -121,8 +120,8 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // After a timeout, a worker counts as unresponsive until it answers a job. With no job left to answer, it would
-        // stay so, so mark all workers as responsive. Jobs that are asleep or out of attempts do not count here,
+        // Mark all workers as responsive once no job is left to answer. Otherwise a worker that timed out would stay
+        // unresponsive, because only an answer clears that state. Ignore jobs that are asleep or out of attempts,
         // because they can stay pending for days.
         if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping_count() {
             self.holders.mark_all_responsive();

@@ -14,8 +14,8 @@ use crate::consumers::{
     transition::Transition,
 };
 
-/// Limits on the work in one round of deliveries: how many sleeping jobs are woken, and how many jobs are brought back
-/// from waiting for a worker that supports steps. The rest follow when the next log entry is applied.
+/// How many sleeping jobs one round of deliveries can wake. The next constant is the same limit for jobs that waited
+/// for a worker with support for steps. The remaining jobs follow with the next log entry.
 const MAX_WOKEN_PER_DISPATCH: usize = 4_096;
 const MAX_RECALLED_PER_DISPATCH: usize = 64;
 /// How many sleeping jobs can release the locks on their keys in one round of deliveries. The rest follow when the next
@@ -55,8 +55,8 @@ impl Consumer {
     /// Returns a sleeping job that still holds or awaits the lock on its key, although `order: key` has been turned
     /// off.
     ///
-    /// The caller must unlock that job, to prevent a deadlock. Without `order: key`, the job's children can have keys.
-    /// A child with the same key would wait for the parent's lock, while the parent waits for the child.
+    /// The caller must unlock that job, or it could deadlock with a child job that has the same key. The child would
+    /// wait for the lock, and the parent for the child. (Children can have keys once `order: key` is off.)
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
         first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())

@@ -1,5 +1,4 @@
-//! Tests dead letters, sending them back to their queue (redrive), and acknowledgements that also publish messages
-//! (finish).
+//! Tests dead letters, sending them back to their queue, and acknowledgements that also publish messages.
 
 use super::*;
 

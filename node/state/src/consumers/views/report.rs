@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// A report lists at most this many ranges of pending records. The same limit applies separately to the ranges of
-/// redriven or dropped dead letters.
+/// The most ranges that a report lists for pending records. Redriven or dropped dead letters have a separate limit of
+/// the same size.
 const MAX_RANGES: usize = 1_024;
 const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
@@ -59,8 +59,8 @@ impl Consumer {
         (self.holders.member_count() as u64).max(self.puller_present_until_ms(now_ms).is_some().into())
     }
 
-    /// Returns whether the group has a worker besides the member `token`: another responsive member, or a worker that
-    /// has pulled recently.
+    /// Returns whether the group has a worker other than the member `token`. Only responsive members and workers that
+    /// have pulled recently count.
     pub fn has_other_worker(&self, token: u64, now_ms: u64) -> bool {
         let is_other = |member: &Holder| member.token != token && member.is_responsive();
         self.puller_present_until_ms(now_ms).is_some() || self.members().any(is_other)
@@ -89,8 +89,8 @@ impl Consumer {
             .then_some(pending.delivery)
     }
 
-    /// Returns the ranges of records that were deleted before their delivery, as `[sequence number, first offset, last
-    /// offset]`. Includes only sequence numbers above `after`.
+    /// Returns the ranges of records that were deleted before their delivery, as `[range number, first offset, last
+    /// offset]`. Returns only the ranges numbered above `after`.
     pub fn skipped_ranges(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
         self.backlog.skips().ranges_after(after)
     }
@@ -122,9 +122,9 @@ impl Consumer {
         !self.pending().schedule_for(WaitReason::Alone).is_empty()
     }
 
-    /// Returns whether a waiting pull must commit a request just to tell the group that its worker exists. If a member
-    /// hangs, the group can then give that member's jobs to the pulling worker. This is needed if members hold jobs and
-    /// the group has seen no recent pull.
+    /// Returns whether a worker that waits in a pull must announce itself to the group, which costs a commit. The group
+    /// needs to know the worker, so that it can hand it the jobs of a member that hangs. So this is true if members
+    /// hold jobs and the group has seen no recent pull.
     pub fn must_announce_pull(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.attempt_deadline_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -179,8 +179,7 @@ impl Consumer {
         ranges
     }
 
-    /// Builds the consumer's status line, without the list of members. Counts only the records before the consumer's
-    /// position. `status_line` also counts the later records.
+    /// Like `status_line`, but does not count the records that the consumer has not reached yet.
     pub fn status_line_to_cursor(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.count_skipped_records(source);

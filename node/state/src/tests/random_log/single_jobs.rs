@@ -1,5 +1,5 @@
-//! Generates the records that only a queue in log format 5 has: unique jobs, data stored for a job (notes), and
-//! requests that name a job by its serial number.
+//! Generates the records that only a queue in log format 5 has: unique jobs, data stored for a job, and requests that
+//! name a job by its serial number.
 
 use wiber_protocol::{
     job::{JobFilter, JobStatus, Steering},

@@ -1,8 +1,8 @@
-//! Decides when a consumer with no messages left makes an *advance request*. The leader holds an advance request until
-//! messages arrive, so those messages are delivered without an extra commit.
+//! Decides when a consumer with no messages left asks the leader for future ones. The leader holds this *advance
+//! request* until messages arrive, so they are delivered without an extra commit.
 //!
-//! The request is made on behalf of the pull that is next in line. It is withdrawn as soon as that pull ends or its
-//! client leaves.
+//! The request serves the client's pull that is next in line. It is withdrawn as soon as that pull ends or its client
+//! leaves.
 
 use std::time::Duration;
 
@@ -15,12 +15,13 @@ use super::{DeliveryDriver, DeliveryRound, NatsConsumer, ROUND_MESSAGES};
 /// A consumer asks the leader for messages in advance only for this long after its last delivery. So an idle consumer
 /// never asks in advance.
 const ACTIVE_WINDOW_US: i64 = 1_500_000;
-/// A request that asks the leader for messages in advance serves one pull. It is withdrawn this long before that pull
-/// expires.
+/// A request for future messages is withdrawn this long before the client's pull that it serves expires.
 const WITHDRAWAL_MARGIN: Duration = Duration::from_millis(20);
 
-/// A request that this node has sent to the leader before any messages are available. It serves the pull numbered
-/// `serial`, holds only for this `revision` of the consumer, and expires at `until`.
+/// A request to the leader for messages that have not arrived yet.
+///
+/// `serial` identifies the client's pull that it serves. The request is valid only for this `revision` of the consumer,
+/// and expires at `until`.
 pub(super) struct OpenAdvanceRequest<'a> {
     served: &'a NatsConsumer,
     serial: u64,
@@ -92,8 +93,8 @@ impl DeliveryDriver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // Request 0 messages, just to join the nodes that take turns at receiving messages. Otherwise this node
-            // would get nothing, because another node that asks in advance would take every message.
+            // Nodes take turns at receiving messages. Request 0 messages, just to get in line. Otherwise another node
+            // that asks in advance would take every message.
             (0, latest)
         } else {
             return false;

@@ -19,8 +19,8 @@ use crate::{
 /// How long an expensive count of the remaining messages is cached.
 const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Builds the messages to offer to waiting pull requests, by pairing each of the `grants` with its record. A grant is a
-/// delivery that is planned but not yet committed. `remaining` is the number of messages after the last grant.
+/// Builds the messages for waiting pull requests from the planned, uncommitted deliveries in `grants`. `remaining` is
+/// the number of messages after the last of them.
 pub(super) fn planned_offers<'a>(
     grants: &[DeliveryGrant],
     records: &'a Records,
@@ -69,9 +69,8 @@ impl NatsConsumer {
 }
 
 impl DeliveryDriver<'_> {
-    /// Sends the messages that the cluster has committed for delivery to the waiting pull requests. Gives back any
-    /// message that no request accepts. `records` holds the records that are already loaded; the rest are read from the
-    /// log.
+    /// Sends messages to the waiting pull requests, once the cluster has committed their delivery. Gives back any
+    /// message that no request accepts. Records that are not in `records` yet are read from the log.
     pub(super) async fn send(
         &mut self,
         granted: Option<Granted>,
@@ -81,8 +80,8 @@ impl DeliveryDriver<'_> {
         else {
             return Ok(());
         };
-        // This node's state is now recent enough to answer the first `added` pull requests. They arrived before this
-        // node asked the leader for messages, and it has just applied that request and everything committed before it.
+        // The first `added` pull requests can now be answered from this node's state. They arrived before this node
+        // asked the leader for messages, and the node has now applied everything up to that question.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.load_and_count_remaining(&delivery, new, &mut records).await {
@@ -126,9 +125,8 @@ impl DeliveryDriver<'_> {
         Ok(())
     }
 
-    /// Reads the delivery's records from the log into `records`, unless they are already there. Returns the number of
-    /// messages that are still undelivered afterwards. `new` is how many of the delivery's messages are delivered for
-    /// the first time.
+    /// Loads the delivery's records into `records`, and returns how many messages remain undelivered. `new` counts the
+    /// delivery's messages that are not redeliveries.
     async fn load_and_count_remaining(
         &mut self,
         delivery: &Delivery,
@@ -155,8 +153,8 @@ impl DeliveryDriver<'_> {
             newest_below,
             ..Selector::for_subjects(&served.key.topic, &definition.filters)
         };
-        // Clients treat a count of 0 as the end of the stream, so 0 must mean exactly that no message remains. The
-        // cached count is only approximate. So use it only if it stays above 0, and a message is known to remain.
+        // Use the cached count only if messages are sure to remain and the count stays above 0. The cache is
+        // approximate, but 0 must be exact, because clients treat it as the end of the stream.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

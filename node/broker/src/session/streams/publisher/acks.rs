@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Publisher {
-    /// Builds the record that acknowledges a delivery in the same commit as a new message. `subject` is the value of
-    /// that message's header `Wiber-Ack`, and must be the delivery's reply subject.
+    /// Builds the record for a message's header `Wiber-Ack`, which acknowledges a delivery in the same commit as the
+    /// message. `subject` is the header's value: the delivery's reply subject.
     pub(super) fn finish_record(&self, subject: &[u8]) -> Result<Record, ApiError> {
         let rest = str::from_utf8(subject)
             .ok()

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 /// Maximum number of nodes in `NodeRotation`. If another node is added, the node at the front is forgotten.
 const MAX_NODES: usize = 16;
-/// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
+/// Nodes take turns to get messages. A node that misses this many turns in a row is dropped, because its clients have
+/// probably left.
 const MAX_MISSED_TURNS: u64 = 2;
 
 /// The nodes that have asked for messages, as `(node, missed turns)`. The first node has the next turn.
@@ -30,8 +31,8 @@ impl NodeRotation {
         self.position(node).is_some()
     }
 
-    /// Records that `node` has asked for messages. A new node joins at the front of the order. If the node received
-    /// messages (`is_served`), it moves to the back, and each node that was ahead of it misses a turn.
+    /// Records that `node` has asked for messages. A new node gets the next turn. If the node received messages
+    /// (`is_served`), it goes to the back of the line, and each node that it overtook has missed a turn.
     pub(crate) fn record_request(&mut self, node: &Arc<str>, is_served: bool) {
         let at = self.position(node).unwrap_or_else(|| {
             self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_NODES));

@@ -1,6 +1,6 @@
-//! Tests how a parent job depends on the results of its children, and what happens to the children when the parent is
-//! retried. Log format 5 was released with faults here and must not change, so the tests also check that those faults
-//! still occur in format 5.
+//! Tests how a parent job depends on its children's results, and what a retry of the parent does to the children.
+//!
+//! Log format 5 has bugs here, but is released and must not change. So the tests also check that it keeps these bugs.
 
 use wiber_protocol::{job_op::HEADER_FAILED_JOIN, jobs::HEADER_RESULT_ERROR};
 

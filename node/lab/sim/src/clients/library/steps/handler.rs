@@ -35,7 +35,8 @@ pub(super) enum Exit {
     Leave,
     Fail,
     Reject,
-    /// The job fails because a child job has no result. The string names the step that waited for the children.
+    /// The job fails because a child job has no result. The string is the name of the step that waited for the
+    /// children.
     Blame(String),
     Defer,
     Crash,
@@ -364,8 +365,8 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // With `--pairs`, a parent job always fails if one of its children has no result. The rule starts at
-        // `FLOWS_FORMAT`: in older log formats, retrying the parent could not produce the missing results.
+        // With `--pairs`, a parent job always fails if one of its children has no result. Log formats before
+        // `FLOWS_FORMAT` are exempt, because there a retry of the parent cannot produce the missing results.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.pick_job_behaviour() {

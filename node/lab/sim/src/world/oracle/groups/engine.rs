@@ -40,7 +40,7 @@ pub(super) struct GroupTracking {
     receipts: BTreeMap<u64, u64>,
     /// The token of the worker that received each record's last delivery, by offset.
     tokens: BTreeMap<u64, u64>,
-    /// The tokens of the workers whose attempts do not count, because a disk was full. Their jobs can be redelivered
+    /// The tokens of the workers whose attempts were not counted because a disk was full. Their jobs can be redelivered
     /// with the same attempt number.
     excused: BTreeSet<u64>,
     /// The deliveries without an answer, by their numbers.
@@ -69,13 +69,12 @@ struct HeldJob {
 pub(super) struct Results {
     /// The body of each job's result.
     stored: BTreeMap<String, String>,
-    /// What workers were told when they finished a job. Each item is the result's body, and whether the worker was told
-    /// that it was stored.
+    /// What workers were told when they finished a job: `(body of the result, whether it was stored)`.
     claims: Vec<(String, bool)>,
     /// The accepted answers to each delivery of a job, by delivery number.
     answers: BTreeMap<u64, Vec<LastAnswer>>,
-    /// The outcomes of answers, as reported to workers. Each item is the delivery number, the answer, and whether it
-    /// was reported to have taken effect.
+    /// What workers were told about their answers (ack, nack and so on): `(delivery number, answer, whether it took
+    /// effect)`.
     told: Vec<(u64, LastAnswer, bool)>,
 }
 

@@ -15,8 +15,8 @@ use crate::{count::Count, settings::Sweeps, world::World};
 /// The audit looks up the step values of all jobs only once in this many batches.
 const BATCHES_PER_SEARCH: u64 = 16;
 
-/// Returns after how many batches the state must have caught up with a deletion, or with the end of a parent job. This
-/// applies to the jobs' stored details and to the waits for child jobs.
+/// Returns how many batches the state may take to react to a deletion or to the end of a parent job. By then, it must
+/// have updated the jobs' stored details and the parents that wait for children.
 fn allowed_delay_batches(world: &World) -> u64 {
     if world.settings().steps == Some(Sweeps::Tiny) {
         200
@@ -98,8 +98,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Returns whether the job must be cancelled because an ancestor can never run again. An ended parent does not
-    /// count if an operator retried its dead child afterwards.
+    /// Returns whether the job must be cancelled because one of its ancestors has ended for good. Exception: a dead job
+    /// that an operator retried after its parent had ended may still run.
     fn is_orphan(&self, job: &Job) -> bool {
         let dooms =
             |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
@@ -133,9 +133,9 @@ impl StepOracle {
                         "a job with steps goes to a worker that does not know them",
                         job,
                     )?;
-                    // A child job must not start after its parent has ended. One case is allowed: a pull in the same
-                    // log entry that ends the parent, because the pull might have come first. Group members never have
-                    // this excuse, because they get their jobs only at the end of an entry.
+                    // A child job must not start after its parent has ended. The exception is a pull in the same log
+                    // entry as the parent's end, because the pull might have come first. Group members get jobs only at
+                    // the end of an entry, so the exception does not cover them.
                     let is_late =
                         self.is_orphan(job) && (holder.node.is_some() || job.orphan_since.is_some());
                     require(!is_late, "a child starts after the end of its parent", job)?;
@@ -253,9 +253,9 @@ impl StepOracle {
         if sleeps {
             return require(!is_due || is_in_time, late, job);
         }
-        // If the queue has ever been ordered by key, tolerate a job that seems to wake early. Turning that order on can
-        // put a sleeping job behind a running job with the same key. The group then lists it as waiting instead of
-        // sleeping.
+        // Tolerate a job that seems to wake early if the queue has ever been ordered by key. When that order is turned
+        // on, a sleeping job can end up behind a running job with the same key. It is then listed as waiting, though it
+        // still sleeps.
         if !is_due && self.rules.get(job.queue).is_some_and(|rules| rules.has_had_order) {
             return Ok(());
         }
@@ -265,8 +265,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks that no parent job continued before its children had ended. If the model still shows a child as open when
-    /// the parent's wait completes, that child must have left its group earlier in the same entry.
+    /// Checks that no parent job continued before its children had ended. A child that the model still shows as open
+    /// must have left its group earlier in the same log entry.
     fn check_completed_joins(&mut self) -> Result<(), String> {
         for join in &mut self.joins {
             let ends = join.ends.iter_mut().flatten().zip(&join.children);
