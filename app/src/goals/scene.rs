@@ -24,8 +24,8 @@ use crate::{
     },
 };
 
-/// The slider's initial position, as an index into [`WINDOWS_MS`]. The window at this index lies between the scene's
-/// short delay and its long delay.
+/// The slider's initial position, as an index into [`WINDOWS_MS`]. This duration is longer than the scene's short
+/// delay, and shorter than its long delay.
 const DEFAULT_WINDOW_INDEX: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {

@@ -88,8 +88,8 @@ impl Actions {
         }
     }
 
-    /// Runs `request`. If it is refused, the form stays open and keeps its input. If `expires` is true, the result message
-    /// disappears when the job starts or ends.
+    /// Runs `request`. If it is refused, the form stays open and keeps its input. With `expires`, the success message
+    /// disappears when the job next starts or ends.
     fn run(self, expires: bool, request: impl Future<Output = Result<String, ApiError>> + 'static) {
         self.noted_at
             .set(expires.then(|| last_start(&self.job.record.read_untracked())));

@@ -65,7 +65,7 @@ impl Address {
 
 #[derive(Clone, Copy)]
 pub(super) struct Job {
-    /// The job's address. It includes both the id and the serial as soon as they are known.
+    /// Identifies the job. Includes both its id and its serial number, as soon as they are known.
     pub address: Memo<Address>,
     pub outline: Loaded<JobOutline>,
     pub texts: Loaded<JobTexts>,

@@ -64,9 +64,10 @@ pub struct RecordedElections {
     elections: Vec<ElectionResult>,
 }
 
-/// Returns the term and the time of each election won since `from_ms`, oldest first. `events` can cover as little as
-/// the last minute. So the result also includes the elections in `known`, which the page saw earlier, and those in
-/// `recorded`.
+/// Returns the term and the time of each election won since `from_ms`, oldest first.
+///
+/// `events` might cover only the last minute, so older elections are added from `known` (those that the page saw
+/// earlier) and from `recorded`.
 pub fn elections(
     known: &[(u64, i64)],
     recorded: Option<&RecordedElections>,

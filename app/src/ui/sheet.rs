@@ -24,8 +24,8 @@ pub(crate) fn anchor(href: &str, text: &str) -> Markup {
     markup!(r#"<a href="{href}" rel="{}">{}</a>"#, link_rel(href).unwrap_or_default(), bdi(text); href)
 }
 
-/// Renders a button. When it is pressed, the table calls its `act` callback with `verb`. `object` completes the
-/// button's name for screen readers.
+/// Renders a button with the text `verb`. Pressing it calls the table's `act` callback with `verb`. Screen readers
+/// announce it as "`verb` `object`".
 pub(crate) fn action(verb: &str, object: &str) -> Markup {
     markup!(r#"<button type="button" class="word needs-wasm" data-act="{verb}" aria-label="{verb} {object}">{verb}</button> "#; verb, object)
 }

@@ -74,7 +74,7 @@ pub(crate) struct BackupOptions {
     /// Read a whole backup, as a restore would
     #[arg(long, group = "mode")]
     verify: bool,
-    /// Tell the nodes that backups have ended, so that they no longer report their age
+    /// Tell the nodes that no more backups will be taken, so that they stop reporting the last backup's age
     #[arg(long, group = "mode")]
     forget: bool,
     #[command(flatten)]

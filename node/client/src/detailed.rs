@@ -21,8 +21,7 @@ pub enum Detailed<E> {
     Other(E),
 }
 
-/// An event in the queue to the program: `(event, the restart that the event reports, the memory charged for the
-/// event)`.
+/// An event that waits for the program to read it: `(event, the restart that it reports, the memory that it holds)`.
 pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<HeldMemory>);
 
 impl<E> Detailed<E> {
@@ -54,7 +53,7 @@ pub struct DetailedPage {
 }
 
 impl DetailedPage {
-    /// Returns the offset of the first record, or of the next page if this page is empty.
+    /// Returns the offset of the first record. For an empty page, returns the offset at which the next page starts.
     pub(crate) fn first_offset(&self) -> u64 {
         self.records
             .first()

@@ -177,8 +177,8 @@ impl Reasons {
         self.nodes.retain(|_, noted| noted.open.is_some());
     }
 
-    /// Joins all errors into one text. If at least one node was reached, the unreachable nodes are listed without the
-    /// details of their connection errors. A node that might have executed the command always keeps its details.
+    /// Joins the errors of all nodes into one text. Details of connection errors are left out if some node was reached.
+    /// They are always kept for a node that might have executed the command.
     pub(crate) fn to_error_text(&self, name: impl Fn(usize) -> String) -> String {
         if self.nodes.is_empty() {
             return "the deadline had already passed".to_owned();

@@ -58,7 +58,7 @@ pub enum TailEvent {
     Connected {
         node: Arc<str>,
         next_offset: u64,
-        /// The topic is known not to have been recreated up to this log index.
+        /// Up to this log index, the topic has certainly not been recreated.
         log_index: u64,
     },
     Record(Box<RecordDetails>),

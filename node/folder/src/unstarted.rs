@@ -1,11 +1,10 @@
 //! Handles a backup that was restored into this node's data root, but under another node's name.
 //!
-//! This happens because `wiber restore` cannot tell which node an empty data root belongs to. It might write n1's
-//! folder onto n2's volume. Unchecked, all nodes would then start without data and form an empty cluster.
+//! `wiber restore` cannot tell which node an empty data root belongs to, so it might write n1's folder onto n2's
+//! volume. Then no node would find any data, and they would form an empty cluster.
 //!
-//! So n2 answers no requests until n1 runs, which keeps a cluster from forming. If n1 then runs without data, it must
-//! be using another data root, and n2 adopts the backup. If n1 runs with older data, the operator must decide which
-//! data to keep.
+//! To prevent that, n2 answers no requests until n1 runs. If n1 runs without data, it cannot see the backup, so n2
+//! adopts the backup. If n1 runs with older data, the operator must decide which data to keep.
 
 use std::{
     fs,
@@ -86,8 +85,8 @@ pub fn resolve_unused_restore(
     ));
     let mut has_warned = false;
     loop {
-        // Ask for the node's status first, and check the folder second. A node writes into its folder before it
-        // answers, so this order cannot mistake a used folder for an unused one.
+        // Check the folder only after fetching the node's status. A node writes into its folder before it answers, so
+        // in this order a folder that it uses never looks unused.
         let status = fetch_statuses(slice::from_ref(named))?
             .into_iter()
             .flatten()
@@ -104,8 +103,8 @@ pub fn resolve_unused_restore(
                     true
                 }))
             }
-            // The node `name` has not used the backup that was restored for it, but started a new cluster from another
-            // data folder. That cluster waits for this node to join, so move the unused backup out of the way.
+            // The node `name` started a new cluster from a different data folder, instead of from the restored backup.
+            // That cluster is waiting for this node, so move the unused backup out of the way.
             Some(status) if status.awaited.contains(id) => {
                 let aside = set_aside(data_root, name, now_us).map_err(anyhow::Error::from);
                 Some(aside.map(|_| {
@@ -175,8 +174,8 @@ impl UnusedRestore {
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // The identity file normally names the node after which the folder is named. But after a crash in
-            // `reassign_to_node` it already names `own`, so try both names.
+            // The identity file normally contains the folder's name. After a crash in `reassign_to_node`, it contains
+            // `own` instead, so try both.
             //
             // Skip a folder whose identity file is damaged. The node that owns the folder reports that damage.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;

@@ -65,8 +65,8 @@ impl Pattern {
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
     pub fn covers(&self, other: &str) -> bool {
-        // Match `other` as if it were a topic name, so only a wildcard in `self` matches a wildcard in `other`. This
-        // test alone would wrongly let `a.*` cover `a.>`. So if `other` ends in `>`, `self` must end in `>` too.
+        // Match `other` as if it were a topic name. That alone would wrongly let `a.*` cover `a.>`, so if `other` ends
+        // in `>`, `self` must end in `>` too.
         let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(TAIL_WILDCARD);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }

@@ -54,8 +54,8 @@ pub enum WorkAction {
     /// Marks dead letters as handled. With `redrives`, also delivers their records again.
     Settle {
         redrives: bool,
-        /// The index of the log entry at which the dead-letter topic last began to number its records anew. The offsets
-        /// in `letters` belong to that numbering.
+        /// The log index at which the dead-letter topic's offsets last restarted. The offsets in `letters` are valid
+        /// only until they restart again.
         scope: u64,
         letters: Vec<Letter>,
     },
@@ -66,7 +66,7 @@ pub enum WorkAction {
     /// Lets a worker claim the queue's next crashed job, that is, a job that died without a worker's answer. The
     /// outcome is the offset of the job's dead letter, or 0 if there is no such job.
     ClaimCrash,
-    /// Records that a worker has reported a crashed job to its application. The dead letter identifies the job.
+    /// A worker has told its application about a crashed job. `letter` identifies the job's dead letter.
     CrashReported {
         letter: u64,
     },
@@ -109,11 +109,11 @@ pub struct Joiner {
 pub enum Parting {
     /// The client has left. `sent` is the number of the last delivery that its node had sent to it.
     Left { sent: u64 },
-    /// Like `Left`, but the node ended the membership, or the node failed. The client did not cause this, so none of
-    /// its jobs is suspected of having crashed the worker.
+    /// Like `Left`, but the node failed or removed the member. The worker is not at fault, so none of its jobs is
+    /// suspected of having crashed it.
     Dismissed { sent: u64 },
-    /// The connection ends, but the worker keeps running. The worker keeps the deliveries numbered up to `sent`, as it
-    /// would after a pull.
+    /// The connection ends, but the worker keeps running. It keeps its jobs up to the delivery number `sent`, as if it
+    /// had pulled them.
     Detached { sent: u64 },
     /// The worker cannot answer because a disk is full. Its current deliveries do not count as attempts, and it can
     /// still answer them later.
@@ -130,9 +130,9 @@ pub struct Receipt {
     pub delivery: u64,
 }
 
-/// The reply subject of a NATS delivery has no field for the consumer's id. So the id, modulo this number, is stored in
-/// the nanosecond digits of the subject's timestamp. Some clients round the timestamp to a float. The modulus is small
-/// so that they still read the right microsecond.
+/// A consumer's id is stored modulo this number in the reply subject of a NATS delivery. The subject has no field for
+/// the id, so the id goes into the nanosecond digits of the timestamp. The number is small, so that clients that round
+/// the timestamp to a float still get the right microsecond.
 pub const NATS_ID_MODULUS: u64 = 251;
 
 /// A worker's answer to a delivery.
@@ -183,12 +183,12 @@ impl Letter {
 /// The result of a [`WorkOp`]. All variants but the first four mean that the state has not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
-    /// The change is in effect. For a deadline extension, the value is the acknowledgement timeout. Otherwise it counts
-    /// the affected items: records that were pulled, run or cancelled, or dead letters that were marked as handled.
+    /// The change is in effect. The value is the number of records that were pulled, run or cancelled, or of dead
+    /// letters that were marked as handled. For a deadline extension, it is the acknowledgement timeout instead.
     Done(u64),
     Created,
-    /// The request stopped early, because the group reached its limit of pending records. The value is the number of
-    /// dead letters that were marked as handled until then.
+    /// A redrive of dead letters stopped early, because the group reached its limit of pending records. The value is
+    /// the number of dead letters handled until then.
     Full(u64),
     /// The request is a repeat. An earlier request with this receipt has already acknowledged the job and stored the
     /// same messages.
@@ -199,7 +199,8 @@ pub enum WorkOutcome {
     TooManyMembers,
     /// The group cannot mark more dead letters as handled, because the marks would use too much memory.
     TooManyMarks,
-    /// The group would exceed [`crate::jobs::MAX_CANCELLED_AHEAD`], the limit of cancelled jobs ahead of its position.
+    /// Too many jobs that the group has not reached yet would be cancelled. The limit is
+    /// [`crate::jobs::MAX_CANCELLED_AHEAD`].
     TooManyCancelled,
     /// The new settings would affect more retrying jobs than a single log entry is allowed to update.
     TooManyRetrying,

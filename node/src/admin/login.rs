@@ -41,8 +41,8 @@ pub(super) async fn authenticate_request(
         }
     };
     if !caller.is_authenticated() {
-        // Tell the client not to reuse the connection, because the gate soon closes a connection that has not logged
-        // in. Otherwise a later health probe could fail on it.
+        // Tell the client not to reuse the connection. The node soon closes connections that have not logged in, which
+        // could make a later health probe on this one fail.
         response
             .headers_mut()
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -50,8 +50,8 @@ pub(super) async fn authenticate_request(
     response
 }
 
-/// Requires the right to monitor, except for health probes. Puts the [`Report`] into the request's extensions, where
-/// the monitoring routes of another port read it.
+/// Refuses users without the right to monitor, but lets health probes through. Stores the [`Report`] in the request's
+/// extensions, for the monitoring routes that are served on another port.
 pub(super) async fn monitor_unless_probe(mut request: Request, next: Next) -> Response {
     match request.extensions().get().map(Session::report) {
         Some(Err(error)) => return forbidden(error),

@@ -24,7 +24,7 @@ pub enum Command<'a> {
     /// the message is stored.
     Release,
     /// A dead letter: the copy of a message that `group` has stopped retrying. `topic` and `offset` locate the
-    /// original. If the copy were refused, the group would be blocked.
+    /// original. The group cannot move on until the copy is stored.
     DeadLetter {
         topic: &'a str,
         group: &'a str,
@@ -44,8 +44,8 @@ pub enum Command<'a> {
     },
     /// Retries or cancels the jobs with these serials.
     Steer(Steering, &'a [u64]),
-    /// A handler's request about a step of its job. `Step` and `Signal` records are assigned an offset only if they
-    /// carry a value to store.
+    /// A handler's request about a step of its job. This record gets an offset only if it carries a value to store. The
+    /// same goes for `Signal`.
     Step(&'a StepOp),
     Signal(&'a SignalOp),
     /// A record that restores part of a topic from a backup. Some of these records get an offset.

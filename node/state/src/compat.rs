@@ -98,7 +98,7 @@ impl Checkpoint {
 }
 
 impl DeltaSum {
-    /// Returns the end of each topic. A snapshot of format 1 stores this list instead of a delta.
+    /// Returns the end of each topic. A snapshot in log format 1 stores only this list, not the topics' full changes.
     pub(super) fn into_topic_ends(mut self) -> Result<Vec<TopicEnd>, DecodeError> {
         let mut ends = Vec::new();
         while let Some((name, topic)) = self.next_topic()? {

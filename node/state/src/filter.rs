@@ -24,9 +24,10 @@ pub enum Filter<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct StoredRange {
     pub offsets: Range<u64>,
-    /// The index of the log entry that first stored the record, or `None` if the record has no row in the topic's
-    /// table. It is copied here because the row may be gone by the time of the read: a row is deleted as soon as a
-    /// newer record replaces its record.
+    /// The index of the log entry that first stored the record. `None` if the topic does not track the record
+    /// individually, in a row of its table.
+    ///
+    /// This is a copy, because a newer record can replace the row before the read happens.
     pub address: Option<u64>,
 }
 

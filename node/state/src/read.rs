@@ -31,8 +31,8 @@ impl State {
         self.has_all_records() && !self.has_entry_steps_left()
     }
 
-    /// Returns when the state next has work to do, by the replicated clock. Examples are expiring a record, forgetting
-    /// a deleted topic, deleting an unused consumer, and continuing a sweep.
+    /// Returns when the state's next background work is due, by the replicated clock. Examples are expiring a record,
+    /// forgetting a deleted topic and deleting an unused consumer.
     pub fn next_work_ms(&self) -> Option<u64> {
         self.topics
             .due_ms(self.streams.time.downtime_ms)
@@ -50,8 +50,8 @@ impl State {
             .min()
     }
 
-    /// Returns `Some` if the leader must write the cluster time to the log. The value is the name of one stream that
-    /// needs that time, because its messages expire by it.
+    /// Checks whether the leader must write the cluster time to the log. If so, returns the name of a stream that needs
+    /// this time to expire its messages.
     ///
     /// `time_us` is the cluster time as the leader measures it, and `clock_ms` is the replicated clock at the same
     /// moment.

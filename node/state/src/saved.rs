@@ -184,8 +184,8 @@ impl SavedState {
     /// Adds the changes of the next segment. After an error, the caller must discard `self`.
     pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
         self.checkpoint = changes.checkpoint;
-        // Keep the newer `cut`, the point up to which the log was truncated. Usually the segment has the newer one. The
-        // snapshot has it if the log was truncated again after this segment was saved.
+        // Keep the later `cut`, the point up to which the log was deleted. That is usually the segment's. It is the
+        // snapshot's if more of the log was deleted after this segment was saved.
         if changes.cut.0 >= self.cut.0 {
             self.cut = changes.cut;
         }
@@ -221,8 +221,8 @@ impl SavedState {
         State::from_delta_sum(limits, checkpoint, ids, sum, segments)
     }
 
-    /// Returns the snapshot that lets the log be truncated up to the end of the last added segment. See
-    /// [`Snapshot::at_cut`].
+    /// Returns a snapshot as of the end of the last added segment. With it, the log up to that point can be deleted.
+    /// See [`Snapshot::at_cut`].
     pub fn into_cut(self, ids: Vec<RememberedId>, cut_entry: Option<u64>) -> Result<Snapshot, DecodeError> {
         let (checkpoint, mut sum) = self.finish()?;
         sum.cut = checkpoint.applied.map(|at| at.index);

@@ -162,8 +162,8 @@ impl RowTable {
         self.bytes
     }
 
-    /// Returns an upper bound for the encoded size of the keys. Rows that are marked `is_light` store a shared
-    /// key only once.
+    /// Returns an upper bound for the encoded size of the keys. A key that several rows marked `is_light` share is
+    /// counted only once.
     pub(super) fn key_bytes(&self) -> u64 {
         self.key_bytes + if self.light_rows > 0 { self.keys.bytes } else { 0 }
     }
@@ -173,8 +173,8 @@ impl RowTable {
         self.expiries.first().copied()
     }
 
-    /// Takes one step of the pass over all rows that starts when `keep_per_key` is lowered. The step visits the next
-    /// row, and deletes the records of its key beyond the new limit, `keep`. Returns false if no pass is in progress.
+    /// After `keep_per_key` was lowered to `keep`, all rows are checked one by one. This checks the next row, and
+    /// deletes the excess records of its key. Returns false if no such check is in progress.
     pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
         let Some(offset) = self.sweep_offset else {
             return false;
@@ -210,8 +210,8 @@ impl RowTable {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // The new row can lie below `lasting_below` while checkpoints are loaded: if an old row's date was corrected, a
-        // later checkpoint contains that row again.
+        // While checkpoints are loaded, an appended row can have an offset below `lasting_below`. This happens when a
+        // later checkpoint repeats an old row because its date was corrected.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.skip_non_expiring_rows();
@@ -263,8 +263,8 @@ impl RowTable {
             }
             self.rows.push(row.packed_numbers(key_id(numbers)));
         }
-        // `unsaved` is the offset of the first changed row. Make the next checkpoint save all rows from there on. Those
-        // that an earlier checkpoint has saved also go into `removed`, so that loading discards their old versions.
+        // Make the next checkpoint save all rows from the first changed one (`unsaved`) on. Rows that were saved before
+        // also go into `removed`, so that loading discards their old versions.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));

@@ -1,11 +1,10 @@
 //! The state of one topic. This file describes which records are stored. `topic/change.rs` adds and deletes records,
 //! and `topic/lookup.rs` finds them in the log.
 //!
-//! A stored record is either a row of the topic's [`Table`], or part of a [`Span`]. Rows and spans stay the same when
-//! cleaning copies a record, so cleaning cannot affect any decision.
+//! A record with a key or a time to live is a row in the topic's [`Table`]. Other records usually take no memory of
+//! their own: one [`Span`] describes many consecutive ones.
 //!
-//! A span describes many consecutive records in constant space. So records without a key or a time to live usually take
-//! no memory of their own.
+//! Rows and spans stay the same when log cleaning copies a record, so cleaning cannot affect any decision.
 
 mod change;
 mod ends;
@@ -52,9 +51,10 @@ struct Span {
 pub struct Topic {
     /// The offset of the newest record, even if the record was deleted. 0 before the first record.
     pub high_watermark: u64,
-    /// All records below this offset are deleted. This offset does not move when a newer record replaces a key's
-    /// record, or when a record's own time to live expires. These two kinds of deletion only leave a gap, so they never
-    /// end a subscription.
+    /// All records below this offset are deleted.
+    ///
+    /// This offset does not move when a record is replaced by a newer one with the same key, or when its own time to
+    /// live expires. Such deletions only leave a gap, so they never end a subscription.
     pub log_start_offset: u64,
     /// The index of the last log entry that contains a record of the topic.
     pub last_log_index: u64,
@@ -84,12 +84,13 @@ struct RareFields {
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
-    /// Where log cleaning has copied the records without a key or a time to live, oldest first.
+    /// The locations of the copies that log cleaning has made, oldest first. Covers only records that have neither a
+    /// key nor a time to live.
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// The cluster's total downtime at the moment when this topic switched to cluster time. Only later downtime adds to
-    /// the age of its records. `None` if the topic does not use cluster time.
+    /// The cluster's downtime that does not count towards the age of this topic's records: all downtime before the
+    /// topic switched to cluster time. `None` if the topic does not use cluster time.
     ///
     /// The topic's clock is `replicated clock + total downtime - uncounted_ms`. An import makes `uncounted_ms`
     /// negative. That sets the clock ahead, so that imported records can be older than the cluster.

@@ -41,7 +41,7 @@ impl TermRuns {
         Some(self.runs[after.checked_sub(1)?].1)
     }
 
-    /// Returns the first index and the term of each run in `from..to`, which must exist.
+    /// Returns `(first index, term)` for each term among the entries `from..to`. These entries must exist.
     pub(crate) fn runs_within(&self, from: u64, to: u64) -> Vec<(u64, u64)> {
         let next = self.runs.partition_point(|(start, _)| *start <= from);
         let runs = self.runs.range(next.saturating_sub(1)..);

@@ -7,8 +7,8 @@ use crate::{Interval, MS, Now, SECOND, drift_offset_ns};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
 pub const MAX_RATE_CHANGE_PPB_PER_S: i64 = 20_000;
-/// An update can change the clock's rate in proportion to the time since the previous update. At most this much time
-/// counts, so that a long pause does not allow a large sudden change.
+/// The more time has passed since the last update, the more the next update can change the clock's rate. This caps that
+/// time, so that a long pause does not allow a sudden large change.
 const MAX_STEERING_INTERVAL_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;

@@ -22,7 +22,7 @@ pub struct Errors {
 pub struct ErrorKind {
     /// The value of `kind` that selects these jobs.
     pub kind: String,
-    /// The line with the cause. `#` stands for each number or id in which the jobs differ.
+    /// The line of the error text that states the cause. Numbers and ids that differ between the jobs are shown as `#`.
     pub text: String,
     pub retrying: u64,
     pub dead: u64,

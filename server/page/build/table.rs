@@ -75,8 +75,8 @@ impl Table {
         self.store("site.rs", format!("&[\n{}]\n", self.rows.concat()).as_bytes())
     }
 
-    /// Stores the file that is being added, in one `encoding`. Call it before adding the file's row to the table.
-    /// Returns the Rust expression that embeds these bytes.
+    /// Writes the bytes of a file in one `encoding` to disk, and returns the Rust expression that embeds them. Call it
+    /// before adding the file's row to the table, because the row count names the output file.
     fn embed_encoding(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
         let name = format!("{}.{encoding}", self.rows.len());
         self.store(&name, bytes)?;

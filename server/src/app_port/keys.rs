@@ -118,8 +118,8 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
 
 fn public_key(pem: &str) -> Option<DecodingKey> {
     let info = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
-    // Extract the raw key from `info` without parsing it. The raw key is a suffix of `info`, and a key has only one
-    // encoding. So try each suffix, and take the one that encodes to `info` again.
+    // Get the raw key without parsing `info`. The key is at the end of `info`, so try each suffix until one encodes
+    // back to `info`. This works because a key has only one encoding.
     let key_for = |algorithm| {
         let mut ends = (0..info.len()).map(|start| &info[start..]);
         ends.find(|key| public_key_to_spki(&algorithm, key) == info)

@@ -16,8 +16,8 @@ use wiber_client::RecordDetails;
 
 use super::{event::Record, feed::Feed};
 
-/// The limits for the records of all feeds together. Beyond them, old records are dropped, and readers get them from the
-/// log.
+/// The size limit and the age limit for the records cached by all shared subscriptions together. Beyond them, old
+/// records are dropped, and readers get those from the log.
 const MAX_BYTES: usize = 32 << 20;
 const MAX_AGE: Duration = Duration::from_secs(10);
 

@@ -31,8 +31,8 @@ pub(super) async fn add_error_code(request: Request, next: Next) -> Response {
         .map_or(ErrorKind::from_status(status).code, |ErrorCode(code)| code);
     // The body of an error is already in memory, so reading it needs no limit and cannot fail.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    // Append `code` as text, which keeps the order of the other keys. The comma is safe, because there is always a
-    // `detail`. The answer to a HEAD request has no body, and stays empty.
+    // Insert `code` into the JSON text without parsing it, so that the other keys keep their order. The leading comma
+    // is valid because `detail` always comes before it. The empty body of a HEAD answer stays empty.
     let body = match body.strip_suffix(b"}") {
         Some(keys) => Body::from([keys, format!(r#","code":"{code}"}}"#).as_bytes()].concat()),
         None => Body::from(body),

@@ -70,8 +70,8 @@ pub(super) struct Changed {
     group: String,
     /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved`, `paused`, `resumed`, `dismissed` or `deleted`.
     pub(super) action: &'static str,
-    /// After a seek, the next offset that the group delivers. After an acknowledgement or another answer to deliveries,
-    /// the offset of the last record that was answered.
+    /// For a seek, the offset that the group delivers next. For an acknowledgement or another reply to delivered
+    /// records, the offset of the last of those records.
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,
     /// After an extension, the time until the new deadline.
@@ -277,7 +277,8 @@ struct DeadLetters {
     /// 1 to 10,000 offsets of the dead-letter topic. For a NATS consumer without a dead-letter topic, the offsets of the
     /// messages that the consumer gave up on.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all dead letters of the group that are neither redriven nor dropped.
+    /// Selects all of the group's dead letters that have not been redriven or dropped yet. Use this instead of
+    /// `offsets`.
     #[schemars(with = "Option<bool>")]
     all: bool,
 }
@@ -306,7 +307,7 @@ struct RedriveResult {
     /// The number of dead letters that were left out, because they come from a deleted topic of the same name.
     #[serde(skip_serializing_if = "Option::is_none")]
     outdated: Option<u64>,
-    /// The number of dead jobs that were left out, because other jobs have their unique names.
+    /// The number of dead jobs that were skipped because another job now has the same unique name.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
     /// True if the group has no room for further pending records. Repeat the request later.

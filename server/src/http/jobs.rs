@@ -72,8 +72,8 @@ struct Pull {
     worker_version: Option<String>,
     /// With `worker`, the machine on which it runs.
     worker_host: Option<String>,
-    /// Declares that the worker supports steps: it skips those that an earlier attempt has stored. Only such a worker
-    /// may store steps, or receive jobs that have steps. Needs `worker`.
+    /// Declares that the worker supports steps: it does not rerun a step that an earlier attempt has stored. Only such
+    /// a worker can store steps, or receive jobs that have them. Needs `worker`.
     #[schemars(with = "Option<bool>")]
     steps: bool,
 }
@@ -225,12 +225,13 @@ struct Nack {
     /// The time until the next attempt. Without it, the setting `backoff_ms` applies.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: Option<u64>,
-    /// What went wrong, for people. A queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
+    /// A human-readable description of what went wrong. Up to 16 KiB is stored with a queue's job, and up to 1,024
+    /// bytes with a dead letter.
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// If failed child jobs caused the error, the join (the job's wait for its children) that they belong to. Retrying
-    /// the job reruns those of its children that have no result.
+    /// If the job failed because child jobs failed, the name of its wait for those children. A retry of the job then
+    /// reruns the children that have no result.
     join: Option<String>,
 }
 
@@ -322,12 +323,13 @@ async fn extend(
 #[derive(JsonSchema)]
 struct Reject {
     receipt: String,
-    /// What went wrong, for people. A queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
+    /// A human-readable description of what went wrong. Up to 16 KiB is stored with a queue's job, and up to 1,024
+    /// bytes with a dead letter.
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// If failed child jobs caused the error, the join (the job's wait for its children) that they belong to. Retrying
-    /// the job reruns those of its children that have no result.
+    /// If the job failed because child jobs failed, the name of its wait for those children. A retry of the job then
+    /// reruns the children that have no result.
     join: Option<String>,
 }
 

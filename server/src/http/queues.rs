@@ -98,8 +98,8 @@ async fn declare(
     check_topic(&name)?;
     let client = gateway.messages.running_client()?;
     let may_change = role == UserRole::Operate;
-    // Send a declaration to the nodes only if the role may change queues. The nodes cannot check this, because they see
-    // only the gateway's login.
+    // The gateway must check that the user's role allows changing queues. The nodes cannot, because they see only the
+    // gateway's login.
     let queue = if may_change {
         client.declare_queue(&name, changes).await?
     } else {
@@ -252,7 +252,8 @@ async fn delete(
     }))
 }
 
-/// Returns the client if `queue` exists. This keeps a queue's route from deleting a plain topic of that name.
+/// Returns the client, or an error if `queue` is not an existing queue. Without this check, a request to delete a queue
+/// could delete a plain topic of that name.
 async fn client_of_existing(gateway: &GatewayState, queue: &str) -> Result<Client, ApiError> {
     check_topic(queue)?;
     let client = gateway.messages.running_client()?;

@@ -175,8 +175,8 @@ impl RecordsQuery {
         Ok(())
     }
 
-    /// Returns true if joining will certainly not change any setting of an existing group. Returns false if the request
-    /// has settings and the groups cannot be listed in time.
+    /// Returns true if a join is certain to leave the group's settings as they are. If the request has settings and
+    /// listing the groups fails or times out, this is uncertain, so returns false.
     async fn leaves_group_unchanged(&self, messages: &Messages, topic: &str) -> bool {
         if self.ack_timeout.is_none() && self.max_deliveries.is_none() {
             return true;

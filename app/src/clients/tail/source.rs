@@ -23,8 +23,8 @@ use crate::{
 };
 
 const KEPT_ROWS: usize = 20;
-/// A tail of topics stops after this many WebSocket frames, because the browser would buffer a flood of frames without
-/// limit.
+/// The live view of topics stops after this many WebSocket frames. Otherwise the browser could buffer a flood of frames
+/// without limit.
 const MAX_FRAMES: usize = 5_000;
 
 #[derive(Deserialize)]

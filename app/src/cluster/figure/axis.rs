@@ -27,7 +27,7 @@ const MIN_FULL_BAR_RECORDS: u32 = 2;
 pub enum CommitLine {
     /// The leader's commit index, which is the commit index of the cluster.
     Cluster(u64),
-    /// Used when there is no leader. Holds the name of the live node with the highest commit index, and that index.
+    /// If there is no leader: the highest commit index among the live nodes, with the name of the node that has it.
     KnownBy(String, u64),
     /// If no node is live: the highest commit index that any node reported.
     LastKnown(u64),

@@ -100,7 +100,7 @@ fn skipped_row(steps: &[Row]) -> Option<Row> {
     })
 }
 
-/// Returns the rows in the order of their starts, with one row for the `skipped` steps.
+/// Returns the rows, sorted by time. The `skipped` steps are combined into one row.
 pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>) -> (Vec<Row>, Scale) {
     let has_ended = job.state.has_ended();
     let ends = job

@@ -101,7 +101,8 @@ fn report(replica: &Replica, hangs: bool) {
     replica.out_of_service.send_modify(|out| out.disk_hangs = reason);
 }
 
-/// While the disk hangs, hands leadership over and then holds back the Raft engine's messages. Never returns.
+/// Whenever the disk hangs, hands leadership to another node, and then sends no Raft messages until the disk recovers.
+/// Never returns.
 pub(crate) async fn step_aside_while_hung(replica: Arc<Replica>, names: Arc<Names>) {
     let mut service = replica.out_of_service.subscribe();
     while service.wait_for(|out| out.disk_hangs.is_some()).await.is_ok() {
@@ -141,9 +142,8 @@ async fn await_successors(replica: &Replica) {
         } else if committed > replica.log.log().flushed_index()
             || replica.process_running_time() >= needed_at + PEER_STALL_DETECTION_TIME
         {
-            // Stop waiting, because either condition proves that the other nodes' disks work. A committed entry that
-            // this node has not flushed must have been flushed by them. And if their disks had stalled, they would have
-            // reported it within `PEER_STALL_DETECTION_TIME`.
+            // Stop waiting: the other nodes' disks work. Either they have committed an entry that this node has not
+            // flushed, or `PEER_STALL_DETECTION_TIME` has passed and they have reported no stall.
             return;
         }
         replica.await_period(CHECK_INTERVAL).await;

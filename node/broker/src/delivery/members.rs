@@ -1,8 +1,8 @@
 //! A member of a consumer group on this node.
 //!
-//! The replicated state numbers the deliveries in ascending order. The node sends a member's deliveries in that order,
-//! and remembers the last number that it has sent. When the member leaves, the node commits that number, so that later,
-//! unsent deliveries do not count as attempts.
+//! Deliveries are numbered, and the node sends them to the member in that order. When the member leaves, the node
+//! commits the last number that it has sent. Deliveries with higher numbers never reached the member, so they do not
+//! count as attempts.
 
 use std::{
     collections::BTreeSet,
@@ -35,8 +35,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 pub enum MembershipEnd {
     /// The member must join again, perhaps at another node.
     NotLeader,
-    /// The member was removed from the group and must join again. There are two causes: the leader considered the
-    /// member's node lost, or a member that normally extends its deadlines let a record time out.
+    /// The member was removed from the group and must join again. Either the leader considered the member's node lost,
+    /// or a record timed out although the member normally extends its deadlines.
     TimedOut,
     /// The group was deleted.
     NoSuchGroup,
@@ -53,8 +53,8 @@ pub struct Membership {
     pub(crate) may_be_known: bool,
     /// The delivery numbers of the client's nacks that this node has not applied yet.
     nacked: BTreeSet<u64>,
-    /// After the client has called `stop`: the number of the last delivery that it keeps. Later deliveries go back to
-    /// the group. `u64::MAX` before `stop`.
+    /// The number of the last delivery that the client keeps when it calls `stop`. Later deliveries go back to the
+    /// group. `u64::MAX` until the client calls `stop`.
     taken: u64,
     /// The task that keeps extending the deadlines of the member's records, if the client has asked for that.
     holding: Option<AbortOnDropHandle<()>>,
@@ -66,8 +66,8 @@ pub struct DeliveryFeed {
     token: u64,
     local: Arc<LocalMember>,
     contact: Arc<WorkerContact>,
-    /// `read` is the number of the last delivery that was read. `skips` is the number of the last skip that was
-    /// reported to the client. A skip is a range of records that were deleted before their delivery.
+    /// The sequence number of the last delivery that was read. `skips` is the same for the reports that tell the client
+    /// of records deleted before their delivery.
     read: u64,
     skips: u64,
     extends: bool,
@@ -163,9 +163,8 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.build_answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Return the records to the group first, and only then queue the `Drain` that stops deliveries to this member.
-        // The order matters before log format 4: there, each returned record allows one more delivery, which would undo
-        // an earlier `Drain`.
+        // Queue the returned records before the `Drain`, which stops deliveries to this member. Before log format 4,
+        // each returned record allows one more delivery, and so would undo an earlier `Drain`.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members
@@ -196,8 +195,8 @@ impl Membership {
         self.local.sent.load(Relaxed).min(self.taken)
     }
 
-    /// Builds one action for each selected delivery that the member holds, which answers it with `verdict`. `is_meant`
-    /// selects the deliveries by their numbers.
+    /// Builds the actions that answer the member's current deliveries with `verdict`. `is_meant` selects the deliveries
+    /// by their numbers.
     fn build_answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key);
@@ -303,9 +302,10 @@ impl DeliveryFeed {
 
     /// Reads the next records, up to about `max_bytes`. The result can be empty.
     ///
-    /// Any error except [`FetchError::Incomplete`] ends the membership, and counts as a fault of this node rather than
-    /// of a job. An unreadable record causes an error only if the member can move to another node: the cluster must
-    /// have other nodes, and the member must not be running a job.
+    /// Any error except [`FetchError::Incomplete`] ends the membership, and is blamed on this node, not on a job.
+    ///
+    /// An unreadable record is an error only if the member could move to another node: there is one, and the member is
+    /// not running a job.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self
             .with_unread_deliveries(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));

@@ -18,8 +18,8 @@ use wiber_storage::{Log, Mark};
 
 use super::compare::NO_HASH;
 
-/// How many entries at the start of each term keep their mark (a fingerprint of the entry) after deletion. One would
-/// not be enough: a term's first entries have no records, so they can be identical in two logs that diverge afterwards.
+/// For each term, the fingerprints of this many of its first entries are kept after the entries are deleted. One is not
+/// enough: a term starts with entries without records, and those can be identical in two logs that then diverge.
 pub(super) const MARKS_PER_TERM: u8 = 16;
 /// Maximum number of remembered marks (fingerprints of deleted log entries). The oldest ones are dropped. This is
 /// enough for 256 terms.
@@ -92,8 +92,8 @@ impl DeletedEntries {
 /// The marks (term, checksum and running hash) of the deleted log entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// The marks (terms and hashes of entries), sorted by index. From the first mark on, the first entry of each new
-    /// Raft term has one.
+    /// The terms and hashes of selected log entries, sorted by index. From the first item on, the list includes every
+    /// entry that starts a new Raft term.
     known: Vec<Mark>,
     end_index: u64,
 }
@@ -129,8 +129,8 @@ impl Marks {
         let runs = log.terms(self.end_index, last + 1);
         let ends = runs.iter().skip(1).map(|(start, _)| *start).chain([last + 1]);
         for ((start, term), end) in runs.iter().copied().zip(ends) {
-            // Find the index where the term began, because only its first `MARKS_PER_TERM` entries get a mark. If those
-            // entries are already deleted, the term's oldest saved mark gives that index.
+            // Find where the term began, because only its first `MARKS_PER_TERM` entries are remembered. If the term's
+            // start is already deleted, take the oldest entry remembered for that term.
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {

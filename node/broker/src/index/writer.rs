@@ -106,8 +106,8 @@ impl IndexWriter {
             self.cut.send_replace(Some(*at));
         }
         self.state.write().index.job_done(job);
-        // Resume writes only after a segment was saved, which proves that the disk has free space again. Cutting the
-        // log proves nothing, because it writes into space that was reserved earlier.
+        // Only a saved segment proves that the disk has free space again. A `Cut` proves nothing, because it writes
+        // into reserved space.
         if matches!(job, IndexFileJob::Save(_)) {
             self.resume_writes();
         }

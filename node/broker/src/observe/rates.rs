@@ -18,9 +18,8 @@ use crate::clock::Clock;
 
 /// The length of a window, in microseconds.
 const WINDOW_US: u64 = 10_000_000;
-/// Maximum number of topics that are counted in one window. Topics are admitted in the order of their first write in
-/// the window, and the rest show the rate 0. A busy topic is still counted, because it is written soon after the window
-/// begins.
+/// Maximum number of topics that are counted in one time window. Topics that are first written after the limit is
+/// reached show the rate 0. Busy topics are unaffected, because they are written early in each window.
 const MAX_TOPICS: usize = 50_000;
 
 /// A number of records, and the total size of their bodies.

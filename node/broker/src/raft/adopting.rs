@@ -35,8 +35,8 @@ pub(crate) async fn adopt_snapshot(
         }
         run_log_command(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
-    // Raise the term of the stored vote to `at.term`, because it must not be lower than the term of any log entry. The
-    // stored vote needs a candidate, so vote for this node itself: that promises nothing to any other node.
+    // The stored vote's term must not be lower than any log entry's term, so raise it to `at.term`. A vote must name a
+    // candidate. Name this node itself, which promises nothing to the others.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
         let vote = encode_vote(&convert::to_engine_vote(Vote {
             term: at.term,

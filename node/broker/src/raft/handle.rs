@@ -175,8 +175,8 @@ impl Raft {
         asked.map_err(EngineError::new)
     }
 
-    /// Starts an election with this node as the candidate, even if the leader still has a lease. If this node's vote is
-    /// no longer `vote`, returns `false` and starts no election.
+    /// Starts an election with this node as the candidate, even if the leader still has a lease. Does nothing and
+    /// returns `false` if this node's Raft vote has changed since the caller read `vote`.
     pub(crate) async fn campaign(&self, own: RaftId, vote: Vote, last: Option<LogId>) -> bool {
         let request = TransferLeaderRequest::new(
             convert::to_engine_vote(vote),
@@ -254,8 +254,8 @@ impl Raft {
         if snapshot != Some(at.index) {
             return Ok(());
         }
-        // Request `at.index + 1`, because the engine ignores a purge request for an index that was requested before. No
-        // extra entry is purged, because the engine clamps the index to the end of its snapshot.
+        // The engine ignores a repeated purge request for the same index, so ask for one more. That purges no extra
+        // entry, because the engine never purges beyond its snapshot.
         let purged = self.0.trigger().purge_log(at.index + 1).await;
         purged.map_err(EngineError::new)
     }

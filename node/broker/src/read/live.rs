@@ -76,11 +76,10 @@ impl LiveReader {
         }
     }
 
-    /// Locks the state, and looks up the data needed to compute the record offsets in the applied entry `log_index`.
-    /// Returns the lock and that data.
+    /// Looks up the data from which the record offsets of the log entry `log_index` are computed. The entry must be
+    /// applied. Also returns the state, still locked.
     ///
-    /// `tables` is a cache: if the lookup needs an index file and `tables` is `None`, the file's tables are loaded into
-    /// it.
+    /// `tables` caches an index file. It is filled if it is `None` and the lookup needs the file.
     pub(crate) fn entry_note(
         &self,
         log_index: u64,
@@ -110,9 +109,10 @@ impl LiveReader {
         Ok((state, note))
     }
 
-    /// Returns the records of `entry` that are still needed, including delayed ones. Leaves out records that were
-    /// copied there from older entries. The entry must already be applied. Fails with `NotFound` if the entry was
-    /// deleted in the meantime.
+    /// Returns the records of `entry` that are still needed, including delayed ones. Returns none if `entry` holds only
+    /// copies from older entries.
+    ///
+    /// The entry must already be applied. Fails with `NotFound` if it has been deleted since.
     pub(crate) fn live_records_in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
         let Change::Records(batch) = Change::decode(entry).map_err(invalid_data_error)? else {
             return Ok(Vec::new());

@@ -28,8 +28,10 @@ pub struct AuthorizedSubscription {
 }
 
 impl Session {
-    /// Starts a subscription. If it asks only for new records, it skips the records that this session wrote earlier.
-    /// Set `deletions` to have [`AuthorizedSubscription::deleted_after`] report deleted unread records.
+    /// Starts a subscription. A subscription to only new records skips those that this session wrote earlier.
+    ///
+    /// If `deletions` is true, [`AuthorizedSubscription::deleted_after`] reports records that were deleted before they
+    /// were read.
     pub async fn follow(
         &self,
         command: &KeySubscribeCommand<'_>,
@@ -130,7 +132,8 @@ impl AuthorizedSubscription {
     /// Returns the next page of lines, after waiting for space in the output's memory budget. Returns `None` when no
     /// records are left for now.
     ///
-    /// If the subscription first sends the current value of each key, one `None` also marks the end of those values.
+    /// Some subscriptions begin with the current value of each key. For those, an extra `None` follows the last of
+    /// these values.
     pub async fn page(
         &mut self,
         renderer: &Renderer,

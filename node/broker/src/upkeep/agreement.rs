@@ -28,9 +28,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
 const PERIODS_BEFORE_WARNING: u32 = 5;
-/// How long after its start a node holds back a shorter retention because some voters run an older release. Such voters
-/// cannot report their `cluster.yaml`, so their retention is unknown. After this time, the node applies the shorter
-/// retention anyway, because waiting longer could fill the disks.
+/// How long after startup a node postpones shortening the retention while some voters run an older release. Those
+/// voters cannot report their `cluster.yaml`, so they might want a longer retention. The delay is limited because the
+/// disks could fill up.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_CLUSTER_AGE_MS: u64 = 86_400_000;
@@ -47,8 +47,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         if replica.started.elapsed() < PERIOD
             && !(has_members && replica.members_with_unknown_config().is_empty())
         {
-            // Just after the node's start, requests for the members' files fail because the connections are not open
-            // yet. Retry soon, because the status shows no retention until the members have answered.
+            // Right after startup, the connections are not open yet, so the other members' `cluster.yaml` files cannot
+            // be fetched. Retry soon, because the status cannot show the retention settings without them.
             tokio::time::sleep(PERIOD / 20).await;
             continue;
         }
@@ -187,11 +187,11 @@ impl Replica {
         poll.decide(policy, limits, max_ended_jobs)
     }
 
-    /// Returns whether this node's `cluster.yaml` could be outdated: this node is the only voter of a restored or
-    /// forced cluster, and the file does not contain the new `cluster_id` yet.
+    /// Returns whether this node's `cluster.yaml` could be outdated. That is the case if the node is the only voter of
+    /// a cluster that was restored or re-formed by force, and the file lacks the new `cluster_id`.
     ///
-    /// Always returns false before `POLICY_FORMAT`. Earlier log formats store no retention, so the file is the only
-    /// source.
+    /// Always false before `POLICY_FORMAT`: older logs do not store the retention settings, so the file must be
+    /// trusted.
     fn may_have_stale_file(&self) -> bool {
         let is_named =
             |id: ClusterId| self.agreement().own_summary().keys.get("cluster_id") == Some(&id.to_string());
@@ -234,8 +234,8 @@ impl Replica {
         }
     }
 
-    /// Returns a warning if the known `cluster.yaml` files ask for a shorter retention, but this leader has not applied
-    /// it because too few voters have confirmed it.
+    /// Returns a warning if this leader has not applied a shorter retention from `cluster.yaml` yet, because too few
+    /// voters have confirmed it.
     fn retention_warning(&self) -> Option<String> {
         // Do not warn right after the start or without a majority, because the other members could not answer yet.
         let is_settled = self.started.elapsed() > PERIOD * PERIODS_BEFORE_WARNING

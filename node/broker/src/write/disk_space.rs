@@ -87,12 +87,11 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The disk space that the log reserves so that workers can still finish queued jobs on a full disk.
     pub(crate) extra_bytes: AtomicU64,
-    /// The reserved disk space that is set aside for the next snapshot, in bytes. Deleting the start of the log (a
-    /// *cut*) requires writing a snapshot, even on a full disk. The index has its own reserve for a snapshot, but that
-    /// lasts for only one cut.
+    /// The reserved disk space for the next snapshot, in bytes. Deleting the start of the log requires a snapshot, even
+    /// on a full disk. The index also reserves space for a snapshot, but only enough for one such deletion.
     pub(crate) promised_bytes: AtomicU64,
-    /// How many bytes later snapshots will need in addition to `promised_bytes`. Log cleaning can borrow this space to
-    /// copy records, because it frees the space again when it deletes the old log files.
+    /// The extra disk space that future snapshots will need, beyond `promised_bytes`. Log cleaning can borrow this
+    /// space for its copies, because it then deletes the old log files and so gives the space back.
     pub(crate) growth_bytes: AtomicU64,
     /// The disk's free space plus the log's size, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
@@ -111,8 +110,7 @@ pub(crate) struct DiskSpace {
     starved_at: Mutex<Option<Instant>>,
     /// When this node or one of its followers last had a full disk.
     full_at: Mutex<Option<Instant>>,
-    /// True if a worker's write was refused for lack of space, and cleaning could not free any space because not even
-    /// one step of copying fits on the disk.
+    /// True if the disk is too full both for a worker's write and for one step of log cleaning, which would free space.
     pub(crate) cannot_clean: AtomicBool,
 }
 
@@ -153,8 +151,8 @@ impl DiskSpace {
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             WritePurpose::LargeResult => step_bytes + extra_bytes,
-            // `Consuming` writes normally leave enough space for one step of log cleaning. If such a step no longer
-            // fits anyway, let them use that space, because finishing jobs is then the only way to make progress.
+            // If a step of log cleaning no longer fits anyway, keep no space for it. Finishing jobs is then the only
+            // way to make progress.
             WritePurpose::Consuming if lacks_step => 0,
             WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
             WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => {
@@ -168,8 +166,8 @@ impl DiskSpace {
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.protected_reserve_share() + further_bytes)
     }
 
-    /// Returns whether the disk has room for a write of `bytes` for this `purpose`. If a write that processes a queue's
-    /// jobs does not fit, notes that for `is_starved`.
+    /// Returns whether the disk has room to write `bytes` for this `purpose`. If a write for a queue's jobs does not
+    /// fit, remembers the refusal for `is_starved`.
     pub(crate) fn admits(&self, purpose: WritePurpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
         if !fits && purpose <= WritePurpose::Consuming {
@@ -203,9 +201,8 @@ impl DiskSpace {
         self.spent_bytes.load(Relaxed)
     }
 
-    /// Updates the majority's spare disk space from the members' reports, which say `spare_bytes`. Subtracts what this
-    /// leader has written since it requested the reports. `spent_before` is the value of [`Self::spent_bytes`] at that
-    /// time.
+    /// Stores how much disk space a majority of the nodes has left: the reported `spare_bytes`, minus what this leader
+    /// has written since it asked for the reports. `spent_before` is the value of [`Self::spent_bytes`] when it asked.
     pub(crate) fn set_majority_spare_bytes(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
@@ -223,17 +220,17 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved disk
-    /// space.
+    /// Returns whether this follower agrees to use its reserved disk space to replace its log with a snapshot from
+    /// `leader`.
     ///
-    /// The replacement frees space, but leaves the follower without its records for a while. That is not worthwhile for
-    /// a log smaller than `min_cleaning_step_bytes`, so the follower then refuses.
+    /// That frees space, but leaves the follower without its records for a while. So the follower refuses if its log is
+    /// too small to be worth it.
     pub(crate) fn accepts_snapshot_replacing_log(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.min_cleaning_step_bytes()
     }
 
-    /// Returns the size of the smallest step of log cleaning, in bytes. The newest log file is never closed early for
-    /// cleaning while it is smaller than this.
+    /// Returns the minimum size of one step of log cleaning, in bytes. Cleaning closes the newest log file early only
+    /// if the file has reached this size.
     pub(crate) fn min_cleaning_step_bytes(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
@@ -253,8 +250,8 @@ impl DiskSpace {
         own.min(all[(all.len() - 1) / 2])
     }
 
-    /// Returns whether the leader could currently refuse records for lack of space. If so, submit records with
-    /// different purposes separately, because the leader accepts or refuses a submission as a whole.
+    /// Returns whether the leader could currently refuse records for lack of disk space. If so, do not mix kinds of
+    /// writes (`WritePurpose`) in one submission, because the leader accepts or refuses it as a whole.
     pub(crate) fn may_refuse(&self) -> bool {
         let refusing = *self.refusing_leader.lock();
         self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
@@ -329,9 +326,10 @@ impl DiskSpace {
     }
 }
 
-/// Lowers the reported capacity to the log's size if a disk quota seems to be exhausted. The file system's free space
-/// ignores quotas, so the quota must be inferred. It counts as exhausted if the disk is full although the report shows
-/// more than four times `reserve_bytes` of room.
+/// Lowers the reported capacity to the log's size if a disk quota seems to be used up.
+///
+/// The file system ignores quotas when it reports free space. So a quota is assumed if the disk is full although plenty
+/// of space is reported.
 fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
     if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
         report.capacity_bytes = report.log_bytes;

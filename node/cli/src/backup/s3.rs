@@ -169,8 +169,8 @@ impl Bucket {
 
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let (files, _) = self.list_pages(None)?;
-        // Reject a prefix with a doubled slash only if it has no files. Some servers keep the doubled slash in keys,
-        // and an existing backup under such a prefix must stay usable.
+        // A doubled slash in the prefix is an error only if the listing is empty. Some servers accept doubled slashes,
+        // and an existing backup there must stay usable.
         if files.is_empty() && self.has_doubled_slash() {
             bail!(PermanentError(DOUBLED_SLASH_HINT.to_owned()));
         }

@@ -87,7 +87,8 @@ impl Store {
             Self::Folder(root) => {
                 let path = root.join(key);
                 let deleted = none_if_missing(fs::remove_file(&path)).map(drop);
-                // Ignore the error: removing a base's folder succeeds only once its last file is deleted.
+                // Try to remove the folder of the base backup too. Ignore the error, because this fails until its last
+                // file is deleted.
                 drop(
                     path.parent()
                         .filter(|_| key.contains("/base/"))

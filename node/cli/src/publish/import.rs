@@ -58,7 +58,7 @@ pub(crate) struct ImportOptions {
     /// The output of `wiber export` [default: stdin]. With --from: the streams, such as `ORDERS` or `KV_config` [default: all]
     #[arg(value_name = "FILE | STREAM")]
     inputs: Vec<PathBuf>,
-    /// A name for this import. Under a new name, it also stores the records that an earlier import has stored
+    /// A name for this import. Use a new name to import the same records again
     #[arg(long, value_parser = topic::id)]
     id: Option<String>,
     #[command(flatten)]
@@ -87,7 +87,7 @@ struct Import {
     topics: BTreeSet<String>,
     /// Whether the input has had the start line of an export, but not yet its end line.
     is_open: bool,
-    /// The number of records that had been read when the input last had a line that starts or ends an export.
+    /// How many records had been read at the most recent start line or end line of an export.
     read_before: u64,
     /// `(topic, settings to apply once its records are stored)`.
     unfinished: Vec<(String, TopicChanges)>,
@@ -283,9 +283,8 @@ impl Import {
     }
 }
 
-/// Creates a topic for the import. If the topic's limits would make it refuse records, it is created without them,
-/// because the export can contain more records than they allow. The limits are then returned, and the caller must set
-/// them after the import.
+/// Creates a topic for the import. Leaves out limits that would make the topic refuse records, because the export can
+/// exceed them. Returns those limits, which the caller must set after the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {

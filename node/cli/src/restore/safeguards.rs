@@ -35,11 +35,11 @@ impl Deletions {
         }
     }
 
-    /// Refuses to restore the topic `name` from a moment after it was deleted. If the topic had received new messages
-    /// by that moment, only warns. It is not enough that the topic existed again, because workers recreate a deleted
-    /// queue by themselves.
+    /// Refuses to restore the topic `name` from a moment after its deletion. If the topic had new messages by that
+    /// moment, only warns. An empty topic of the same name does not count, because workers recreate a deleted queue by
+    /// themselves.
     ///
-    /// With `replaces`, also refuses a topic that was empty at that moment.
+    /// If the restore `replaces` the present topic, also refuses a moment at which the topic was empty.
     pub(super) fn check(&self, state: &State, name: &str, replaces: bool) -> anyhow::Result<()> {
         let (topic, has_delayed) = (state.topics.existing(name), state.delayed.count_in(name) > 0);
         if let Some(&(index, time_us)) = self.0.get(name) {
@@ -62,8 +62,8 @@ impl Deletions {
     }
 }
 
-/// Lets the restore replace the dead-letter and result topics that a deleted queue has left in the cluster. A topic may
-/// be replaced only if the backup contains its newest record.
+/// A deleted queue leaves its dead-letter and result topics behind. Allows the restore to replace each of them, but
+/// only if the backup contains that topic's newest record.
 pub(super) async fn compare_leftovers(
     nodes: &[NodeSpec],
     export: &mut Export,

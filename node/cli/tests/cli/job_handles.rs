@@ -200,9 +200,8 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
         let (waiter, worker) = (client(&cluster), client(&cluster));
         worker.enqueue("q", NewJob::new("x").id("j")).await?;
         let work = async {
-            // Make sure that the first node has received the wait for `j`. A new client connects to the first node, and
-            // sends its waits in order. So once the wait for `unknown` has returned, the node has also received the
-            // wait for `j`.
+            // Make sure that the first node has received the request to await `j`. A new client sends its requests to
+            // the first node, in order. So once this later request is answered, the one for `j` has arrived too.
             assert_eq!(waiter.job("q", "unknown").ended().await?, None);
             if is_frozen {
                 cluster.signal(0, Signal::STOP);

@@ -22,8 +22,8 @@ pub(super) struct Deliveries(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// How many replacements of the cluster or topic the program has not been told of yet. While this is above 0, the
-    /// program is still reading old records, which must not be acknowledged.
+    /// Counts the times that the cluster or topic was replaced and the program has not been told yet. While this is
+    /// above 0, the program is still reading old records, which must not be acknowledged.
     untold: usize,
     /// The ids of the records that the program has received since the cluster or topic was last replaced, by offset.
     /// `None` if neither was ever replaced, because then no offset needs checking.
@@ -70,9 +70,10 @@ impl Deliveries {
         }
     }
 
-    /// Returns the id of the cluster that must receive the acknowledgement for `offset`. Fails if the cluster or topic
-    /// was replaced and the program has not received this record since. `id` is the record's id, if the caller knows
-    /// it.
+    /// Returns the id of the cluster to send the acknowledgement for `offset` to. `id` is the record's id, if known.
+    ///
+    /// After the cluster or topic was replaced, fails for a record that the program has not received since the
+    /// replacement.
     pub(super) fn cluster_for_ack(
         &self,
         offset: u64,
@@ -87,8 +88,8 @@ impl Deliveries {
     }
 }
 
-/// The error for acknowledging a record at `offset` that has not been delivered since the cluster or topic was
-/// replaced.
+/// The error for acknowledging an outdated record: the cluster or topic was replaced, and no record at `offset` has
+/// been delivered since then.
 pub(super) struct Outdated {
     pub(super) offset: u64,
 }

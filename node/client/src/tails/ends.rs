@@ -1,8 +1,8 @@
 //! Finds the end offsets of many topics in one batch.
 //!
-//! Strong reads would fail without a majority, so the client uses local reads. To make sure that these are up to date,
-//! it first subscribes to new records. A node answers that subscription only after it has applied all committed
-//! entries, and needs no majority for it.
+//! The client uses local reads, because strong reads fail without a majority. To make sure that the node is up to date,
+//! the client first subscribes to new records. The node confirms this subscription only after it has applied all
+//! committed entries, which works without a majority.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,8 +21,8 @@ use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose,
 /// Maximum number of requests that are answered together, and the capacity of their queue. Callers wait while the queue is
 /// full.
 pub(super) const MAX_BATCHED_REQUESTS: usize = 512;
-/// The timeout for the preferred node to confirm that it is up to date. If it fails, the client asks all nodes at once,
-/// with the same timeout.
+/// How long the preferred node has to confirm that it is up to date. If it does not confirm, the client asks all nodes
+/// at once, and waits this long again.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 type EndSender = oneshot::Sender<Result<TopicEnd, EndError>>;
@@ -65,9 +65,8 @@ pub(super) async fn serve_end_requests(client: Arc<Inner>, mut questions: mpsc::
     }
 }
 
-/// Finds a node that answers a strong read, and makes it the preferred node. This avoids a node that is cut off from
-/// the majority, which still answers but reports outdated end offsets. Such a node is used only if no node answers the
-/// strong read.
+/// Makes an up-to-date node the preferred node. A node that is cut off from the majority still answers, but with
+/// outdated end offsets. If no node can confirm that it is up to date, the preferred node stays the same.
 async fn prefer_current_node(client: &Inner, topic: &str) {
     let confirm = |node: usize| {
         Box::pin(async move { client.check_up_to_date(node, topic, None).await.map(|()| node) })
@@ -152,9 +151,8 @@ async fn request_topic_ends(wire: &mut Wire, open: &mut WaitingCallers) -> Resul
 fn parse_topic_end(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
     let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
     let (log_start_offset, next_offset) = match Reply::parse(&read) {
-        // `ORIGIN` found no topic, so report the topic as empty. The read can still have found records, if the topic
-        // was created between the two answers. Their offsets must not be paired with an `ORIGIN` answer from before
-        // that creation.
+        // `ORIGIN` found no topic, so report it as empty, even if the read found records. In that case the topic was
+        // created between the two answers, so they do not belong together.
         Some(Reply::ReadEnd { .. }) if origin.created_index.is_none() => (1, 1),
         Some(Reply::ReadEnd {
             high_watermark,

@@ -1,6 +1,7 @@
-//! Sizes the reads of a connection by the memory budget of a [`Meter`]. An idle connection has a small buffer, and a
-//! long line or answer is received only after the meter has reserved memory for all of it. So half-received lines
-//! cannot use up the memory.
+//! Decides how many bytes a connection reads at a time, within the memory budget of a [`Meter`].
+//!
+//! An idle connection has a small buffer. A long line or answer is read only after memory is reserved for all of it, so
+//! that half-received lines cannot use up the memory.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 const IDLE_READ_BYTES: usize = 1 << 10;
 /// While memory is scarce, a line of at least this size needs a reservation.
 const RESERVATION_THRESHOLD_BYTES: usize = 4 << 10;
-/// The read size in bytes for a line that has a reservation, while memory is scarce. The size is limited because the
-/// reservation does not cover bytes that are read past the end of the line.
+/// How many bytes to read at a time for a long line while memory is scarce. It is small because memory is reserved only
+/// for that line, and a read can go past the line's end.
 const SCARCE_READ_BYTES: usize = 16 << 10;
 
 pub(crate) struct InputMeter {
@@ -44,8 +45,9 @@ impl InputMeter {
         }
     }
 
-    /// Returns the meter if the connection must ask it before taking the next line from `buffer`. Returns `None` if
-    /// `buffer` is empty, the line has a reservation, or it is part of a multi-line answer.
+    /// Returns the memory meter if the connection needs its permission to take the next line from `buffer`. No
+    /// permission is needed if memory is already reserved for the line, if the line is part of a multi-line answer, or
+    /// if `buffer` is empty.
     pub(super) fn pacing_meter(&self, buffer: &BytesMut) -> Option<Arc<dyn Meter>> {
         (!buffer.is_empty() && self.room.is_none() && self.answer.is_none()).then(|| self.meter.clone())
     }
@@ -66,8 +68,8 @@ impl InputMeter {
         }
     }
 
-    /// Waits until the meter allows a read, and returns the maximum number of bytes to read. Call it only when `buffer`
-    /// contains no complete line. Cancel safe.
+    /// Waits until there is enough memory for a read, and returns the maximum number of bytes to read. Call it only
+    /// when `buffer` contains no complete line. Cancel safe.
     pub(super) async fn next_read_bytes(&mut self, buffer: &mut BytesMut) -> usize {
         let unfinished = self.unfinished_bytes(buffer);
         if unfinished == 0 {

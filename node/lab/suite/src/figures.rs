@@ -61,7 +61,7 @@ impl Figure {
         self.with_floor_ratio(ratio)
     }
 
-    /// Sets the figure's ratio to its floor, the hardware's limit. Needed if the two have different units.
+    /// Sets the ratio of the measured value to the hardware's limit directly. Use it if the two have different units.
     pub(super) fn with_floor_ratio(mut self, ratio: f64) -> Self {
         self.floor_ratio = Some(ratio);
         self

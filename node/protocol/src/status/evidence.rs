@@ -28,8 +28,8 @@ pub struct DurationSum {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Audit {
-    /// The commit index at the moment when the status's `term`, `members` and each `match_index` were read. In
-    /// contrast, `flushed_index` and `tail` are read later.
+    /// The commit index, read at the same moment as the status's `term`, `members` and each `match_index`. The fields
+    /// `flushed_index` and `tail` are read later.
     pub commit_index: u64,
     /// Whether no membership change is in progress at `commit_index`: there is a single set of voters, the one in
     /// `members`.

@@ -63,7 +63,7 @@ class Job(Record):
         self._has_ended = self._is_of_task = False
 
     def check(self) -> None:
-        """Raises if the handler should stop. A plain handler calls this between its steps."""
+        """Raises if the handler should stop. A handler that is not `async` should call this from time to time."""
         if self._passage and self._passage.exit:
             raise self._passage.exit
         if self.stopped:

@@ -196,7 +196,7 @@ def notes_of(job: Message | Record) -> str | None:
     try:
         text = _masked(base64.urlsafe_b64decode(own), job.headers.get(JOB_NAME), job.body)
     except ValueError:
-        # An undecodable header can only be a truncated copy from another job. Ignore it.
+        # The header cannot be decoded, so it must be a truncated copy of another job's header. Ignore it.
         return None
     return (
         base64.urlsafe_b64encode(text[len(_NOTES_MAGIC) :]).decode().rstrip("=")
@@ -352,9 +352,8 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
         if call.notes and rest.get("id") is None:
             headers[JOB_CALL] = call.notes
         elif call.notes:
-            # Put the call's metadata (`notes`) into the trace header, the only header that the duplicate check ignores.
-            # The caller chose the id, so another producer could send the same job with other metadata or none, and that
-            # must still count as a duplicate.
+            # The caller chose the id, so the same job with different metadata (`notes`) must still count as a
+            # duplicate. So put the metadata into the trace header, the only header that the duplicate check ignores.
             text = _NOTES_MAGIC + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)

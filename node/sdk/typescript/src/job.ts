@@ -134,8 +134,10 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
 
   /**
    * Enqueues up to a million child jobs, each only once. Then sleeps like `wait` until all children have ended,
-   * successfully or not. Every run of the handler must list the same children in the same order. Otherwise the job
-   * is dead.
+   * successfully or not.
+   *
+   * Every run of the handler must list the same children in the same order, or the job fails for good (it becomes
+   * dead).
    */
   join<Of extends Message>(
     name: string,

@@ -40,8 +40,8 @@ export class InMemoryStepStore implements StepStore {
   readonly #stop: AbortSignal | undefined;
 
   /**
-   * `isTest` is false if the job was created because a task was called directly. Such a job throws if it adds a
-   * message outside of `capture()`, because the message would be lost.
+   * `isTest` is false if the program called a task directly, as a plain function. Adding a message then throws,
+   * because the message would be lost, unless it happens inside `capture()`.
    */
   constructor(
     { steps = {}, signals = {}, children = {}, signal }: MadeJobOptions,

@@ -1,9 +1,9 @@
-//! Applies a job's acknowledgement and the messages that the job publishes as one atomic batch, called a *finish*. The
-//! batch takes effect only if its receipt belongs to the job's latest delivery. So a job that runs twice does not
-//! publish its messages twice.
+//! Applies a *finish*: one atomic batch with a job's acknowledgement and the messages that the job publishes. The batch
+//! takes effect only if its receipt belongs to the job's latest delivery. So a job that runs twice does not publish its
+//! messages twice.
 //!
-//! If the worker resends the batch, it receives the original offsets. For this, the dedup window stores each message's
-//! outcome under the receipt.
+//! A worker that resends the batch gets the original offsets back. They are remembered under the receipt, in the window
+//! for detecting duplicates.
 
 use wiber_protocol::{
     jobs::RESULTS_PREFIX,
@@ -42,7 +42,7 @@ impl<'a> Finish<'a> {
         })
     }
 
-    /// Returns a made-up record under which the dedup window remembers `messages[at]`. Its id consists of the group,
+    /// Returns a made-up record that stands for `messages[at]` in duplicate detection. Its id consists of the group,
     /// the receipt and `at`.
     fn dedup_record(&self, at: usize) -> Record {
         let (
@@ -115,9 +115,8 @@ impl State {
         Some(std::iter::once(first).chain(rest).collect())
     }
 
-    /// Returns whether `message` is a job result in the form that older libraries use: a message to the topic
-    /// `results.<queue>` (see `jobs/notes.rs`). The job is acknowledged even if there is no room to store such a
-    /// result.
+    /// Returns whether `message` is a job result from an older library. Those libraries publish results to the topic
+    /// `results.<queue>` (see `jobs/notes.rs`). If there is no room for such a result, the job is still acknowledged.
     fn is_legacy_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)

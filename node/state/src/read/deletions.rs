@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::{State, Topic};
 
 impl State {
-    /// Returns the topics whose start offset has moved in the log entry `from` or later. Ignores moves caused by the
-    /// cluster's retention. A topic can occur several times. Returns `None` if `from` is too old to answer.
+    /// Returns the topics whose start offset has moved since the log index `from` (inclusive), other than by the
+    /// cluster's retention. A topic can occur several times. Returns `None` if `from` is too far in the past.
     pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         self.topics.trims.trimmed_since(from, self.next_index())
     }
@@ -17,8 +17,8 @@ impl State {
     ///
     /// The answer is exact if `from` is in the newest index segment. For an older `from`, it can be a false positive.
     pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
-        // The topic was deleted or recreated after `from`. The state has no data on the earlier topic with this name,
-        // so assume that it lost records written since `from`.
+        // If the topic was deleted or recreated after `from`, nothing is known about the old topic's records. Assume
+        // that some were lost.
         if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
             return true;
         }

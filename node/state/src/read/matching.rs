@@ -33,8 +33,8 @@ pub enum MatchingLookup {
         tables: SegmentTables,
         segment_ranges: Vec<(Arc<str>, SegmentRange)>,
     },
-    /// The caller must search this chunk next. No earlier chunk contains matching records, and this chunk is not
-    /// certain to contain any.
+    /// The caller must next search this chunk (a log entry of records copied from older entries). It is the first chunk
+    /// that might contain matching records.
     InChunk(ChunkPlace),
     /// The pattern has too many candidate topics to use the index. The caller must read the log entries `first..=last`
     /// to find the matching records.
@@ -94,8 +94,8 @@ impl State {
         }
     }
 
-    /// Returns the topics that match `pattern` in one sealed segment: the first that has records of any such topic. The
-    /// search starts at the segment whose first log index is `segment`.
+    /// Finds the first sealed segment that has records of a topic matching `pattern`, and returns that segment's
+    /// matching topics. The search starts at the segment whose first log index is `segment`.
     fn ranges_from(&self, pattern: &Pattern, segment: u64) -> Vec<(Arc<str>, SegmentRange)> {
         let mut segment_ranges: Vec<(Arc<str>, SegmentRange)> = Vec::new();
         for (name, topic) in self

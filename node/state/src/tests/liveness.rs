@@ -173,8 +173,8 @@ impl RecoveryPhase {
                     lane: lane.clone(),
                     changes,
                 });
-                // If the lane is still paused, it does not currently exist, so the request was refused. Such a lane
-                // accepts only one change: removing its settings. Do that by resetting them all to the defaults.
+                // If the lane is still paused, the request was refused because the lane does not exist now. The only
+                // change allowed then is to remove its settings, so reset them all to the defaults.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
                     self.apply_action(WorkAction::SetLane { lane, changes });

@@ -40,7 +40,7 @@ wire! { Compact:
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EncodingBaseline {
     pub segment: u64,
-    /// The index up to which the log had been cleaned when the segment began: the first entry not yet cleaned.
+    /// The first log entry that was not yet cleaned when the segment began.
     pub uncleaned: u64,
 }
 
@@ -150,8 +150,8 @@ impl Topic {
         let first_bytes = reader.varint_u32("first span")?;
         self.read_lists(reader)?;
         self.trim(start);
-        // Overwrite the first span's size with the saved size. Each trim rounds a span's size. The node that saved the
-        // topic might have trimmed several times, but the code above trims only once, so the two sizes can differ.
+        // Use the saved size of the first span, because the computed size can differ. Each trim rounds the size, and
+        // the node that saved the topic might have trimmed several times, while the code above trims once.
         if let Some(span) = self.spans.front_mut().filter(|span| span.first == start) {
             self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
             span.bytes = first_bytes;
@@ -182,8 +182,8 @@ impl Topic {
             last_log_index: end.last_log_index,
             ..Self::default()
         };
-        // A segment's file does not store `log_start_offset`. It can be derived only for an empty topic. For a topic
-        // with records, leave it at 0, which makes `read_changes` keep the previous value.
+        // Files of format 1 do not store `log_start_offset`. For an empty topic, it follows from the topic's end.
+        // Otherwise leave it at 0, which tells `read_changes` to keep the previous value.
         let Some((meta, records)) = records else {
             topic.log_start_offset = end.high_watermark + 1;
             return topic;
@@ -204,9 +204,9 @@ impl Topic {
         topic
     }
 
-    /// Sets the time of the newest span of records to `clock_ms`, the time when its index segment is sealed. Index
-    /// files of format 1 store only that time. Applying the log must use it too, so that it produces the same state as
-    /// reading those files.
+    /// Sets the time of the newest records to `clock_ms`, when their index segment is sealed. Index files of format 1
+    /// store only this one time. So without this step, replaying the log and loading the files would give different
+    /// states.
     pub(crate) fn set_newest_span_time(&mut self, clock_ms: u64) {
         if let Some(span) = self.spans.back_mut() {
             span.clock_ms = clock_ms;

@@ -52,10 +52,10 @@ impl Log {
         self.inner.shared.lock().demand.extra_bytes = bytes;
     }
 
-    /// Keeps another `bytes` reserved for the copies of old entries that cleaning appends. Report each copy with
-    /// [`Self::note_copy`].
+    /// Reserves another `bytes` of disk space for log cleaning, which appends copies of old entries. Report each copy
+    /// with [`Self::note_copy`].
     ///
-    /// The log normally reserves some slack beyond what it needs. If `is_scarce` is true, it reserves much less slack.
+    /// The log normally reserves more space than it needs. With `is_scarce`, this margin is much smaller.
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();

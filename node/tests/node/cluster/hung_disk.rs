@@ -70,8 +70,8 @@ fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
     let leader = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
     await_admin_page_text(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
 
-    // Make the hung node's Lamport clock need a disk write. A restart makes a healthy node's Lamport time jump beyond
-    // the upper bound that the hung node has saved. To follow, the hung node would have to save a new bound.
+    // Force the hung node to write to its disk. Restarting a healthy node makes the Lamport time jump past the upper
+    // bound that the hung node has saved, so the hung node must save a new bound.
     cluster.stop(others[0]);
     cluster.start_node(others[0]);
     cluster.await_answer(others[0], "PUB t --id 3 x", "OK ");

@@ -21,7 +21,7 @@ use wiber_client::{Group, JobState, ListedJob, WorkError};
 
 use super::query_of;
 
-/// Maximum number of groups whose results are cached. `MAX_CONCURRENT_READS` limits the pages that are read at the same time.
+/// Maximum number of groups whose error counts are cached.
 const MAX_GROUPS: usize = 64;
 const MAX_CONCURRENT_READS: usize = 2;
 /// Maximum number of error kinds that a count distinguishes. The result lists only the `MAX_LISTED_KINDS` most common ones.

@@ -151,7 +151,8 @@ impl<S: Source> Scan<S> {
         None
     }
 
-    /// Returns the offset after the last stored record in `range`, or the start of the range. Reads no bodies.
+    /// Returns the offset after the last stored record in `range`. If `range` has no records, returns its start. Reads
+    /// no bodies.
     async fn end_of_stored(&self, mut range: Range<u64>) -> Result<u64, ReadError> {
         let mut probe = range.start;
         while !range.is_empty() {

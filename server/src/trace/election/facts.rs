@@ -167,8 +167,8 @@ impl<'a> ElectionFacts<'a> {
         facts
             .candidacies
             .retain(|event| facts.shifts.corrected_time(event) <= end_us);
-        // Ignore a leadership transfer if the election began because the leader was silent. A cut-off leader also
-        // attempts a transfer, but no node receives its request, so the transfer did not cause the election.
+        // If the election began because the leader was silent, a leadership transfer cannot be its cause. A cut-off
+        // leader does attempt a transfer, but no node receives the request.
         let is_heard = facts
             .reason()
             .is_none_or(|(_, reason)| !reason.contains(" was silent"));
@@ -199,10 +199,11 @@ impl<'a> ElectionFacts<'a> {
         facts
     }
 
-    /// Selects the voting rounds to show in the replay of an election. The candidates' rounds are always shown.
+    /// Selects the voting rounds to show in the replay of an election: all rounds of the candidates, and at most one
+    /// pre-vote round of a node that never became a candidate.
     ///
-    /// Of the pre-vote rounds of nodes that never became candidates, at most one is shown: one that was refused, or any
-    /// one if there is nothing else to show. The rest had no effect.
+    /// That pre-vote round must be a refused one, unless there is nothing else to show. The other pre-vote rounds had
+    /// no effect.
     fn rounds_of(&self, rpcs: &[RpcExchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {

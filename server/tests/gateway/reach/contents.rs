@@ -24,8 +24,8 @@ const REPORT: &str = "/api/topics/topic/groups?group=group";
 /// The topics that contain the marker.
 const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 
-/// Stores the marker text in the [`TOPICS`], and returns the receipt of a pending job. The group `group` ends up with a
-/// dead letter, a key that a dead letter blocks, and a key that a pending job blocks.
+/// Stores the marker text in the [`TOPICS`], and returns the receipt of a pending job. Leaves the consumer group
+/// `group` with a dead letter and two blocked keys: one blocked by a dead letter, one by a pending job.
 fn plant_marker(home: &TestGateway) -> String {
     plant_sleeper(home);
     plant_job(home);
@@ -133,8 +133,8 @@ fn plant_sleeper(home: &TestGateway) {
     );
 }
 
-/// Creates a failed job in the queue `queue` that contains the marker text. Also sends requests with the marker as an
-/// id, for the audit log to record.
+/// Creates a failed job that contains the marker text, in the queue `queue`. Also sends requests with the marker as an
+/// id, so that the audit log records it.
 fn plant_job(home: &TestGateway) {
     let job = json!({"id": "j", "name": "bill", "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);

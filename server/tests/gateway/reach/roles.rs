@@ -169,7 +169,7 @@ fn the_role_look_gets_no_message_text_and_others_get_it_escaped() {
     }
 }
 
-/// Regression test: a member was able to change its group's settings, although that requires the role `operate`.
+/// Regression test: a consumer could change its group's settings by joining, without the required role `operate`.
 #[test]
 fn the_role_publish_gives_settings_only_to_a_new_group() {
     let home = real_node("");

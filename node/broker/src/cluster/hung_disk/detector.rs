@@ -19,8 +19,8 @@ pub(super) struct DiskSample {
     /// Changes with each flush of the log.
     pub last_flush: u64,
     pub has_unflushed: bool,
-    /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space, so the
-    /// wait does not count as a hung flush.
+    /// Whether the disk is full or too many files are open. A slow flush then does not count as a hung disk, because
+    /// the log's writer might just be waiting for room.
     pub is_full: bool,
     /// Whether saving the Lamport clock's upper bound (its ceiling) to disk has timed out. If so, the disk counts as
     /// hung.

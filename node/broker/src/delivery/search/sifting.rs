@@ -18,7 +18,7 @@ const MAX_SUSPECTS_PER_STEP: usize = 256;
 /// `(arrival time in milliseconds, loaded job)` for a visited job. The job is `None` if it cannot match.
 pub(super) type VisitedJob = (Option<i64>, Option<Box<LoadedJob>>);
 
-/// Truncates the jobs of a search step after the first job that satisfies `is_last`. The search then resumes after that
+/// Cuts a batch of search results off after the first job for which `is_last` is true. The next batch starts after that
 /// job.
 fn truncate_step<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
     if let Some(last) = jobs.iter_mut().position(|(job, _)| is_last(job)) {

@@ -24,8 +24,8 @@ use crate::platform::runtime;
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
 const REPAIR_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// An upper bound for the log ids of the entries that recovery removed from the log's damaged end. `repair::lost_tail`
-/// lowers the bound.
+/// The highest log id that this node may have lost when recovery cut off the log's damaged end. `repair::lost_tail`
+/// lowers this bound.
 pub(crate) struct LostEntriesBound(Mutex<Option<LogId>>);
 
 impl LostEntriesBound {
@@ -64,8 +64,8 @@ impl LogStore {
             .filter(|_| self.lost_entries_bound().is_above(self.last()))
     }
 
-    /// Clears the mark that says entries were lost when recovery cut off the log's damaged end. Waits until that change
-    /// is on disk. See [`Log::settle_lost_tail`].
+    /// Clears the flag that says recovery lost entries from the log's damaged end, and waits until that is on disk. See
+    /// [`Log::settle_lost_tail`].
     pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
         let (done, wait) = completion_channel();
         self.log.settle_lost_tail(done);

@@ -143,10 +143,10 @@ impl PatternCursor {
         }))
     }
 
-    /// If `found` is empty, refills it with the next matching log entries. Usually returns an empty list.
+    /// If `self.found` is empty, refills it with the next matching log entries.
     ///
-    /// Two kinds of records are returned directly instead, and the cursor moves past them: records that log cleaning
-    /// has copied, and records that are not indexed.
+    /// Some records bypass `found`: those that log cleaning has copied, and those that are not indexed. This returns
+    /// them, and moves the cursor past them.
     ///
     /// If both the result and `found` are empty, the cursor is at the end of the log.
     async fn refill_found_entries(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
@@ -154,14 +154,13 @@ impl PatternCursor {
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // Read `applied` before `first_match`. A matching entry notifies the watch before `applied` advances. So this
-        // order ensures that `first_match` accounts for every entry up to `applied`, and the jump below cannot skip a
-        // match.
+        // Read `applied` before `first_match`, or the jump below could skip a matching entry. The watch learns of a
+        // match before `applied` advances, so in this order `first_match` covers every entry up to `applied`.
         let applied = *replica.watermarks.watch_applied().borrow();
         let first_match = self.watch.take_first_match();
         if std::mem::take(&mut self.is_end) {
-            // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Retention
-            // might have deleted them already, and the lookup would then wrongly report lost records.
+            // The cursor was waiting at the end of the log. Jump over the new entries that do not match the pattern. If
+            // retention has already deleted them, looking them up would wrongly report lost records.
             let is_checked = self.checked_place.next_index == self.place.next_index;
             self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
             if is_checked {
@@ -217,8 +216,8 @@ impl PatternCursor {
         Ok((page.count > 0).then_some(page))
     }
 
-    /// Adds the lines of the first entry in `found` to `page`, skipping deleted records. Lines that do not fit are left
-    /// for the next page.
+    /// Adds `lines` to `page`, skipping deleted records. Lines that do not fit are left for the next page. `lines` must
+    /// come from the first log entry in `self.found`.
     fn add_lines(&mut self, page: &mut Page, lines: &Lines, state: &State) {
         let mut is_stored = state.stored_record_predicate(lines.log_id.index);
         let mut at = lines
@@ -266,8 +265,8 @@ impl PatternCursor {
         Ok(page.records)
     }
 
-    /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::add_until_full`], but skips
-    /// records that are deleted or already delivered.
+    /// Like [`Self::add_until_full`], but skips records that are deleted or already delivered. `records` must come from
+    /// the first log entry in `self.found`.
     fn add_undelivered_records(
         &mut self,
         replica: &Replica,

@@ -7,8 +7,8 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::read::live::LiveReader;
 
-/// The size at which a chunk is full. Chunks are small, because publishes must wait while a chunk is written. The live
-/// records of one entry are never split between chunks.
+/// The target size of a chunk: a log entry of records copied from older entries. It is small, because publishes must
+/// wait while a chunk is written. Records from the same old entry always go into the same chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Filling one chunk reads at most this many times the chunk's size from disk. So if most of the records read turn out
 /// to be deleted, the chunk is written before it is full.

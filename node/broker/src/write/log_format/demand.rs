@@ -57,8 +57,8 @@ pub(crate) enum FormatRequirement {
     Required(SwitchCause),
 }
 
-/// One list per recent batch, with the topics that the batch creates. The state can still lack these topics, because
-/// the batches are not necessarily applied yet.
+/// The topics that recent batches create, one list per batch. They can be missing from the state, because the batches
+/// might not be applied yet.
 #[derive(Default)]
 pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 

@@ -29,8 +29,7 @@ pub enum WorkError {
     /// The cluster has refused the request for this reason, which the text explains.
     #[error("{1}")]
     Refused(WorkRefusal, String),
-    /// A message that was to be stored together with the job's completion or with a step was refused, or is a
-    /// duplicate. The receipt stays valid.
+    /// One of the messages sent with a job's completion or step was refused or is a duplicate. The receipt stays valid.
     #[error(transparent)]
     Message(#[from] BatchError),
     /// The request is invalid, or access was denied.
@@ -57,8 +56,8 @@ impl WorkError {
             .unwrap_or(self)
     }
 
-    /// Converts the error of a job completion that the cluster refused. Used after the client has failed to fix the
-    /// cause, for example by declaring a missing queue.
+    /// Converts an error that remains after the client has tried to fix a refused job completion (for example, by
+    /// declaring a missing queue).
     ///
     /// An outage becomes `Unavailable` rather than `Message`, because a `Message` error can use up one of the job's
     /// attempts.
@@ -76,8 +75,8 @@ impl WorkError {
 
     /// Parses a definite refusal into an error. Returns `None` for any other line.
     pub(crate) fn from_refusal_line(line: &str) -> Option<Self> {
-        // Treat these errors as a sign of an older node. The client validates each command before sending, so a current
-        // node would understand the command.
+        // These errors mean that the node is too old to know the command. The command cannot be malformed, because the
+        // client validates it before sending.
         if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {
             return Some(Self::Refused(
                 WorkRefusal::NeedsUpgrade,

@@ -78,7 +78,8 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
         raise InvalidData(f'the data of {task.module_path} is not {{"args": […], "kwargs": {{…}}}}: {error}') from None
 
     def date(ms: int | None) -> datetime | None:
-        # Never return a time before the enqueue, because the producer's clock may be ahead of the cluster's.
+        # The enqueue time comes from the producer's clock, which can be ahead of the cluster's. Make sure that no other
+        # time is earlier.
         return (
             datetime.fromtimestamp(max(ms, enqueued_ms) / 1000, zones.utc if settings.USE_TZ else None) if ms else None
         )

@@ -60,7 +60,7 @@ def _create_statements(dialect: Dialect) -> list[str]:
 
 @contextmanager
 def _in_transaction(connection: object) -> Iterator[Database]:
-    """Joins the caller's transaction. If the caller has none, no transaction is left open afterwards."""
+    """Runs in the caller's transaction. If the caller has none open, commits or rolls back at the end."""
     database = database_of(connection)
     owes_commit = database.owes_commit() and not database.is_async
     try:
@@ -126,9 +126,9 @@ def resume(connection: object, since: datetime | None, *, client: Client | None 
     """Lets the relays continue with a restored or new cluster. Returns the number of rows that will be relayed
     again.
 
-    `since` is the point in time that the cluster was restored to. Kept rows that were relayed after that time
-    are relayed again. With `None`, no rows are relayed again. If the outbox already belongs to this cluster,
-    nothing changes.
+    `since` is the point in time that the cluster was restored to. Rows that were relayed after it are relayed
+    again, if they are still in the table. With `None`, no rows are relayed again. If the outbox already belongs
+    to this cluster, nothing changes.
     """
     if not (since is None or isinstance(since, datetime)):
         raise TypeError(f"since is a datetime or None, not {since!r}")

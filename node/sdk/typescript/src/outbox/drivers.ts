@@ -62,7 +62,7 @@ export async function run<Row = Record<string, unknown>>(database: Database, sql
   if (!Array.isArray(rows)) throw wrongAdapter("an array of rows");
   // TypeORM answers an update or a delete with `[rows, count]`.
   const found: unknown[] = Array.isArray(rows[0]) && typeof rows[1] === "number" ? rows[0] : rows;
-  // Do not check the rows of an insert, because they are needed only for a warning.
+  // Accept rows of any shape from an insert, because they are used only for a warning.
   if (!sql.startsWith("insert") && found.some((row) => typeof row !== "object" || Array.isArray(row)))
     throw wrongAdapter("each row as an object with the names of its columns");
   return found as Row[];

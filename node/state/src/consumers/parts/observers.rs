@@ -1,5 +1,6 @@
-//! The history and statistics of a consumer, which are only for display. No decision of `apply` depends on them. Here,
-//! a *step* is one event in a job's history, such as a delivery or a timeout.
+//! A consumer's history and statistics. They are only for display, and never affect how log entries are applied.
+//!
+//! Here, a *step* is one event in a job's history, such as a delivery or a timeout.
 
 pub(crate) mod answered;
 pub(crate) mod dismissal;
@@ -110,8 +111,8 @@ impl Observers {
                 self.record_past_timeout(seen, context);
                 StepKind::DeadLettered
             }
-            // Add no history event here. Cancelled and lost jobs are added to the history by the code that counts ended
-            // jobs, because that code also sees jobs that were never pending.
+            // Add no history event here. For cancelled and lost jobs, the code that counts ended jobs adds it, because
+            // that code also sees jobs that were never delivered.
             _ => return,
         };
         self.add_job_event(step, seen, context);

@@ -131,9 +131,9 @@ impl Consumer {
             },
             Ack::InProgress => {
                 let due_ms = self.attempt_deadline_ms(job.attempts, now_ms);
-                // If the worker still has the job, or has already nacked it, extend only the deadlines stored with that
-                // worker (a group member or a pull). Leave the job itself unchanged: after a nack, `job.due_ms` is the
-                // end of the retry delay, and a late extension must not overwrite it.
+                // If the worker still has the job or has nacked it, extend only the worker's own copy of the deadline.
+                // Do not touch `job.due_ms`: after a nack it is the end of the retry delay, which a late extension must
+                // not overwrite.
                 if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
                 {
                     let (holder, delivery) = (job.holder, job.delivery);

@@ -210,9 +210,8 @@ impl ConsumerConfig {
             (400, 10080),
             "consumer in push mode can not set max waiting",
         )?;
-        // A consumer without acknowledgements must not set `max_ack_pending`. But allow a value that equals the
-        // stream's limit. A consumer such as a bucket's watcher inherits that value from the stream, although its
-        // client never set it.
+        // A consumer without acknowledgements must not set `max_ack_pending`. A value equal to the stream's limit does
+        // not count as set, because consumers inherit it from the stream.
         let has_own_limit =
             self.max_ack_pending > 0 && self.max_ack_pending != stream.consumer_limits.max_ack_pending;
         require(

@@ -1,5 +1,5 @@
-//! Detects that a job will never get a result. No message in the results topic announces that, so a client that waits
-//! for a result also polls the job's state.
+//! Detects that a job will never get a result. The results topic does not announce this, so a waiting client must also
+//! poll the job's state.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use crate::{Consistency, Read, ReadError, ReadFrom, ResultError, WorkError};
 /// pause is never polled.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// The pause between two polls of one client. All its waits for results take turns to poll, so that thousands of waits
-/// do not delay the client's other reads.
+/// The pause between two polls of one client. All calls that await a result take turns to poll, so that even thousands
+/// of them do not delay the client's other reads.
 const PAUSE_BETWEEN_POLLS: Duration = Duration::from_millis(5);
 const DELAYED_PAGE_SIZE: u64 = 128;
 
 impl AwaitedResult {
-    /// Polls until the job has ended. Returns the error for the caller to report if the job has left no result.
+    /// Polls until the job has ended, and returns the error to report in case no result arrives.
     ///
-    /// A job that has no known offset and is not delayed cannot be polled, so the call then never returns.
+    /// Polling requires a job that has a known offset or is delayed. For other jobs, this never returns.
     pub(super) async fn await_end(&self) -> ResultError {
         let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
         let mut delayed_at = None;

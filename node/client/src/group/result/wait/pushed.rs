@@ -39,8 +39,8 @@ impl AwaitedResult {
             .ok()?
     }
 
-    /// Waits until the job ends, and then reads its result. Used only if the job's offset is unknown. Unlike a
-    /// subscription, this also finds a result that is stored with the job itself.
+    /// For a job whose offset is unknown, waits until the job ends and then reads its result. This also finds a result
+    /// that is stored with the job itself, which a subscription would miss.
     ///
     /// Returns `None` if there is no result. The caller then keeps waiting, because another job can reuse the id.
     pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {

@@ -11,8 +11,8 @@ pub(super) struct ConsecutiveRecords {
     pattern: Pattern,
     after: u64,
     until: u64,
-    /// The subscriber was told that retention deleted records up to this Lamport time. Any record in that range that
-    /// was not deleted must still be delivered.
+    /// The Lamport time up to which the subscriber was told that retention had deleted records. Earlier records that
+    /// still exist must be delivered all the same.
     skipped: u64,
 }
 
@@ -50,8 +50,8 @@ impl Oracle {
             .log
             .index_after(after)
             .saturating_sub(u64::from(STATE_LIMITS.segment_entries));
-        // Widen the limit if cleaning has copied these entries. The node's estimate can then include a whole chunk of
-        // copies, and one chunk can cover many index segments.
+        // If log cleaning has copied these entries, count from the start of the log. The node's estimate can then
+        // include a whole batch of copies, which can reach far back.
         let first_index = if Some(first_index) <= inner.log.copied {
             0
         } else {

@@ -25,8 +25,8 @@ pub(super) struct Lock {
     /// Whether the consumer's cursor has skipped a record of this key because the key was locked. If so, `from` is the
     /// offset of the first skipped record.
     pub has_passed: bool,
-    /// The number of this key's records that the consumer's cursor has skipped, as of the lock's last change. Always 0
-    /// before log format 4.
+    /// How many of this key's records were skipped because the key was locked. Updated only when the lock changes.
+    /// Always 0 before log format 4.
     pub passed_count: u32,
     /// The pending records that wait for this key to be unlocked.
     pub queued: BTreeSet<u64>,
@@ -89,8 +89,7 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns `(offset of the first skipped record, key)` for each key that has skipped records. The consumer's cursor
-    /// skips a record while its key is locked.
+    /// Returns each key with records that were skipped because the key was locked, as `(first skipped offset, key)`.
     pub(super) fn keys_with_skipped(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -170,8 +169,8 @@ impl Locks {
     }
 }
 
-/// Lets the search for deliverable records jump over a long backlog of locked keys. It holds the locked keys that the
-/// search has just skipped. If these keys account for every record in a range, the search can skip the whole range.
+/// The locked keys that the search for deliverable records has just skipped. If all records in a range have these keys,
+/// the search can jump over the whole range.
 #[derive(Default)]
 pub(super) struct SkippedKeys<'a> {
     keys: BTreeSet<&'a str>,
@@ -179,11 +178,11 @@ pub(super) struct SkippedKeys<'a> {
 }
 
 impl<'a> SkippedKeys<'a> {
-    /// Call this each time the search skips a record because its `key` is locked. After enough calls, it tries to jump
-    /// over all the consecutive locked records at the start of the offset range `later`.
+    /// Tries to jump over the records with locked keys at the start of the offset range `later`. Returns the offset
+    /// after the jump, if there is one.
     ///
-    /// Returns the offset after the jump, or `None` if there is no jump. `count` must return the number of records in a
-    /// range. The work done is added to `steps`.
+    /// Call this for each record that is skipped because its `key` is locked. A jump is tried only after many such
+    /// calls. `count` must return the number of records in a range. The work done is added to `steps`.
     pub(super) fn skip_locked_run(
         &mut self,
         topic: &Topic,

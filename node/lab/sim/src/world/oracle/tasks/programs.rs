@@ -20,8 +20,8 @@ use crate::{count::Count, topic_names::TASKS, world::World};
 pub(super) struct Programs {
     keep_done_ms: Option<u64>,
     in_code_ms: Option<u64>,
-    /// The crashed jobs that no application has been told about yet. Maps the offset of each one's dead letter to the
-    /// earliest time when an application can take it.
+    /// The crashed jobs that no application has been told about yet. The key is the offset of the job's dead letter.
+    /// The value is the earliest time at which an application can fetch the crash report.
     letters: BTreeMap<u64, u64>,
 }
 

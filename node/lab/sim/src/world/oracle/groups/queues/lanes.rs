@@ -76,8 +76,8 @@ impl Lanes {
         own
     }
 
-    /// Returns the limit that forbids starting a job in the lane of `key`. `running` contains the keys of the running
-    /// jobs. If `is_wary` is true, a start counts towards a rate limit even if the oracle is unsure that it should.
+    /// Returns the limit that forbids starting a job in the lane of `key`, if any. `running` contains the keys of the
+    /// running jobs. With `is_wary`, earlier job starts count towards a rate limit even in doubtful cases.
     pub(super) fn blocking_limit(
         &self,
         group: &GroupPolicy,
@@ -92,8 +92,8 @@ impl Lanes {
         });
         let is_used_up = |rate: Option<Rate>, since: usize, of_lane: bool| {
             rate.is_some_and(|Rate { count, per_ms }| {
-                // With `is_wary`, count 20 ms further back. The nodes count starts in time slices, and a slice of an
-                // earlier rate limit can still be in effect. No simulated rate has slices longer than 20 ms.
+                // With `is_wary`, look 20 ms further back. The nodes count deliveries in time slices of at most 20 ms
+                // (in the simulation), and a slice from a previous rate limit can still apply.
                 let time_ms = if is_wary { per_ms + 20 } else { per_ms };
                 let starts = self.starts[if is_wary { 0 } else { since }..].iter().rev();
                 let recent = starts.take_while(|(ms, _)| ms + time_ms >= now_ms);
@@ -145,8 +145,8 @@ impl Lanes {
 
     /// Records a delivery in the lane of `key`.
     ///
-    /// If `in_turn` is true, also checks fairness. Returns the offset of a job in another lane that has waited too
-    /// long: during its wait, this lane got more deliveries than its weight allows.
+    /// If `in_turn` is true, also checks fairness: while a job waits in another lane, this lane must not get more
+    /// deliveries than its weight allows. If it did, returns the offset of the waiting job.
     pub(super) fn note_start(
         &mut self,
         group: &GroupPolicy,
@@ -175,8 +175,8 @@ impl Lanes {
         self.passed_over.retain(|offset, _| waits(*offset));
     }
 
-    /// Starts tracking `jobs` for the fairness check, and stops tracking all other jobs. These jobs are ready to start,
-    /// and their lanes have no running job.
+    /// Sets the jobs that the fairness check watches. `jobs` must be those that are ready to start while their lane has
+    /// no running job.
     pub(super) fn note_starving(&mut self, jobs: &BTreeMap<u64, &str>) {
         self.retain_waiting(|offset| jobs.contains_key(&offset));
         for (offset, lane) in jobs {

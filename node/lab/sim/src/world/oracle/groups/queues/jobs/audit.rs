@@ -9,12 +9,11 @@ use super::{super::Records, CheckedEntry, GONE_STATES, Job, Jobs, OPEN_STATES, S
 use crate::count::Count;
 
 impl Jobs {
-    /// Records which end states to expect for jobs whose messages this log entry deleted. `lost` lists the deletions
-    /// that were not purges.
+    /// Sets the expected end state of each job whose message this log entry deleted. `lost` lists the deletions other
+    /// than purges.
     ///
-    /// In two cases, the consumer group is allowed to notice a deletion late. If the cluster's retention deleted the
-    /// message (`is_cut`), the group notices only in a later entry. Before log format 4, it notices only when the job
-    /// is due.
+    /// The consumer group is allowed to notice a deletion late in two cases. After a deletion by the cluster's
+    /// retention (`is_cut`), it notices in a later entry. Before log format 4, it notices when the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -99,8 +98,8 @@ impl Jobs {
         }
     }
 
-    /// Also accepts the state `Waiting` for each retrying job that might be waiting for its key. Once `order: key` is
-    /// turned on, a job can have to wait for another job with the same key that is older or is running.
+    /// Allows a retrying job to be in the state `Waiting` if another job might be blocking its key. With `order: key`,
+    /// an older or running job with the same key does that.
     fn queue_retries(&mut self) {
         let is_behind = |offset: u64, key: &Option<String>| {
             let mut others = self
