@@ -95,11 +95,11 @@ def write_npm_server(out: Path, name: str, version: str, fields: dict[str, objec
 
 
 def write_npm_launcher(out: Path, version: str) -> None:
-    """Writes the npm package `wiber-server`. Its commands launch the programs from the package for the user's
-    platform.
+    """Writes the npm package `wiber-server`, whose commands only launch the real programs. Those are in a separate
+    package for each platform.
 
-    It depends only on the platform packages found in `out`, so that installing from these files needs no
-    registry.
+    `wiber-server` depends only on the platform packages found in `out`, so that installing from these files
+    needs no registry.
     """
     suffix = f"-{version}.tgz"
     platforms = {path.name.removesuffix(suffix): version for path in sorted(out.glob(f"npm/wiber-server-*{suffix}"))}

@@ -37,9 +37,10 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
     Ok(())
 }
 
-/// Waits until the gateway is locked out, which means that `lockout` has reported a refused login for
-/// [`denial::PATIENCE`] without a break. If the gateway has started nodes itself, this only keeps logging the error,
-/// because ending the gateway would stop those nodes.
+/// Returns once `lockout` has reported a refused login for [`denial::PATIENCE`] without a break. The gateway then ends.
+///
+/// While the gateway runs nodes of its own, this only logs the error and keeps waiting, because ending the gateway
+/// would stop those nodes.
 pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_nodes: impl Fn() -> bool) {
     let mut since = Instant::now();
     loop {

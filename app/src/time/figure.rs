@@ -125,10 +125,11 @@ fn clock_note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> S
     }
 }
 
-/// Returns the SVG path and the caption of the line that shows how many clocks' bars overlap at each offset.
+/// Returns the SVG path and the caption of a line that shows how many clocks agree on each offset. Each clock is drawn
+/// as a bar, and clocks agree where their bars overlap.
 ///
-/// If there is no offset where a majority of the bars overlap, widens each bar by the nodes' tolerance and tries again.
-/// Returns `None` if that fails too, or if there is only one clock.
+/// If no majority agrees anywhere, tries again with the bars widened by the nodes' tolerance. Returns `None` if that
+/// fails too, or if there is only one clock.
 pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String)> {
     let all = clocks.clocks.len();
     let line = |widen_ms: f64| {

@@ -80,7 +80,7 @@ pub enum Gap {
     Period { us: i64 },
     /// The Lamport time jumps.
     Jump { ticks: i64 },
-    /// The events on the two sides of the gap have raw clocks that differ by `us` microseconds.
+    /// The uncorrected clocks on the two sides of the gap differ by `us` microseconds.
     Clocks { us: i64 },
 }
 
@@ -149,8 +149,8 @@ impl Scale {
         let band = |px: i64| (px * self.zoom.min(100) / 100, Some(Gap::Period { us }));
         match self.axis {
             Axis::Lamport if span >= JUMP_TICKS => (JUMP_BAND_PX, Some(Gap::Jump { ticks: span })),
-            // Two events with equal or consecutive Lamport times get no band between them, even if they are concurrent
-            // and far apart in clock time.
+            // Draw no time gap between events with equal or consecutive Lamport times, even if they are far apart in
+            // clock time.
             Axis::Lamport if span <= 1 => (span * STEP_PX * self.zoom / 100, None),
             Axis::Raw if span > FOLD_AFTER_US && passed_us < span / 2 => {
                 (JUMP_BAND_PX, Some(Gap::Clocks { us: span - passed_us }))

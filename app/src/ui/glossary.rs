@@ -98,7 +98,7 @@ pub fn explained_text(text: &str, words: &[Word]) -> AnyView {
     views.collect::<Vec<_>>().into_any()
 }
 
-/// The popovers of all terms. They stand outside the hydrated part of the document.
+/// Renders a popover for each glossary term. The popovers are outside the part of the page that Leptos hydrates.
 pub fn definitions() -> AnyView {
     let popovers = DEFINITIONS.iter().map(|&(word, name, meaning)| {
         view! { <div id=word.popover_id() class="definition" popover="auto" role="tooltip"><b>{name}". "</b>{meaning}</div> }

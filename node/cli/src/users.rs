@@ -16,7 +16,7 @@ pub(crate) struct UsersOptions {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Close a user's sockets on all gateways, and refuse the tokens that were signed until now
+    /// Close a user's sockets on all gateways, and refuse all of the user's existing tokens
     #[command(after_help = exit_codes!("if the removal is stored", "if not, or if the result is unknown"))]
     Remove {
         /// The claim `sub` of the user's tokens

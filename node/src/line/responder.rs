@@ -53,8 +53,8 @@ const PENDING_PAGES: usize = 2;
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
 
-/// Locates a `BATCH` among records that were submitted together: `(index of its first record, number of its messages)`.
-/// The reply to the `BATCH` line is sent when the replies reach that index.
+/// The position of a `BATCH` among records that were submitted together: `(index of its first record, number of its
+/// messages)`. The `BATCH` line is answered just before that first record.
 pub(super) type BatchStart = (usize, u64);
 
 /// What the responder has to answer next.
@@ -62,10 +62,10 @@ pub(super) enum PendingReply {
     /// A finished answer.
     Line(Vec<u8>),
     Publish(Submitted, Vec<BatchStart>),
-    /// The text of a valid command that does not use the connection's writer. The responder runs this command.
+    /// The text of a valid command that the responder runs itself, instead of passing it to the connection's writer.
     Command(Box<[u8]>),
-    /// A pull that directly followed a worker's acknowledgement, and was started as soon as it was read from the
-    /// socket. The number is the pull's maximum wait in milliseconds.
+    /// A request for a job that came right after a worker's acknowledgement. It was started as soon as it arrived. The
+    /// number is its maximum wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
@@ -157,12 +157,13 @@ struct Responder<'a> {
     /// Cancelled when the client sends no more commands.
     input_ended: CancellationToken,
     progress: &'a Progress,
-    /// Whether this connection might have a nack, a drain or a leave that is not committed yet.
+    /// Whether this connection might have an uncommitted request to nack a job, to stop taking jobs, or to leave a
+    /// group.
     has_member_changes: bool,
     /// Whether the connection has ever joined a group.
     is_member: bool,
-    /// Whether to let other tasks run before the next flush, so that a worker's next job can go out in the same socket
-    /// write. See [`Self::yield_to_combine_writes`].
+    /// Whether to let other tasks run before the next flush. A worker's next job can then share a socket write with the
+    /// buffered output. See [`Self::yield_to_combine_writes`].
     awaits_half: bool,
     pages: Pages,
     subscriptions: BTreeMap<(String, RecordFormat), Subscribed>,
@@ -451,8 +452,8 @@ impl Responder<'_> {
             account.mark_written(self.out.len());
             self.out.clear();
             if self.out.capacity() > KEPT_OUT_BYTES {
-                // Free a large buffer instead of keeping it. The next connection that needs a buffer then gets this
-                // memory from the allocator, while the memory is still in the processor's cache.
+                // Free a large buffer. The allocator can then give the memory to another connection while it is still
+                // in the processor's cache.
                 self.out = Vec::new();
             }
         }

@@ -36,7 +36,8 @@ pub(super) fn nats_refusal(session: &Session) -> Vec<u8> {
     format!("-ERR '{}'\r\n", wrong_port_hint(session)).into_bytes()
 }
 
-/// Waits a while for the client's first byte, and logs the wrong-port hint if the client disconnects instead.
+/// Waits a while for the client's first byte. If the client disconnects instead, logs a hint that it might be a NATS
+/// client on the wrong port.
 pub(super) async fn await_first_byte(socket: &TcpStream, session: &Session) {
     static HINT_LOG_INTERVAL: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
     let (began, address) = (Instant::now(), socket.peer_addr());

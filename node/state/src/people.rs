@@ -45,8 +45,8 @@ impl ConversationIndex {
         if old == new {
             return;
         }
-        // To save memory, reuse the name that is already in the index, which is shared with the map of topics. `topic`
-        // could be a separate copy, allocated for one log entry.
+        // To save memory, reuse the `Arc` of the name that is already in the index. `topic` could be a separate
+        // allocation.
         let mut name = topic.clone();
         for person in participant_hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {

@@ -86,12 +86,12 @@ pub struct Streams {
     pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
     /// The last sequence number given to a NATS advisory (an event message) or to a task queued for the leader.
     last_serial: u64,
-    /// `(subject pattern, stream)` for the streams that store advisories. `update_derived_fields` computes this field
-    /// and `longest_window_ms` from the definitions.
+    /// `(subject pattern, stream)` for each stream that stores NATS advisories (event messages). This field and the
+    /// next are computed by `update_derived_fields`.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
-    /// The tasks that are waiting for the leader to run them. The other fields are saved in full, but for these tasks
-    /// each index segment stores only what has changed.
+    /// The tasks that are waiting for the leader to run them. Unlike the other fields, they are saved incrementally:
+    /// each index segment stores only the changes.
     pub tasks: LeaderTasks,
     /// The events of the current entry, to be sent to core NATS subscribers.
     pub(crate) news: Vec<StreamEvent>,

@@ -288,7 +288,7 @@ impl Peer {
     }
 
     /// Returns the peer's cluster time minus this node's monotonic time. Returns `None` unless the peer has recently
-    /// promised that its cluster time stays on the announced course.
+    /// promised that its cluster time will run steadily.
     pub fn steady_model(&self, now_ns: i64) -> Option<Interval> {
         let heard = self.heard.filter(|_| self.is_fresh(now_ns))?;
         let AnnouncedCourse {
@@ -398,7 +398,8 @@ impl VoterSets {
     }
 }
 
-/// Converts `is_voter` for the usual case of a single voter set. A second set exists only during a membership change.
+/// `true` means that the node is a voter. This assumes a single set of voters, which holds except during a membership
+/// change.
 impl From<bool> for VoterSets {
     fn from(is_voter: bool) -> Self {
         Self::from_memberships([is_voter])

@@ -1,8 +1,7 @@
-//! Finds the jobs that have become slow, and the deploy that coincides with the slowdown.
+//! Finds the jobs that have become slow, and any deploy that happened at the same time.
 //!
-//! For each job name, `levels.rs` divides the last day into levels: time ranges with about the same running time. A
-//! name counts as slow if the running time of its newest level is at least twice the usual running time before the
-//! rise. A new version is reported only if it was deployed at the time of the rise.
+//! For each job name, `levels.rs` divides the last day into *levels*: periods with a steady running time. A name counts
+//! as slow if its jobs now take at least twice as long as they used to.
 
 mod levels;
 #[cfg(test)]
@@ -21,19 +20,18 @@ const MIN_INCREASE_MS: f64 = 100.0;
 /// Without a deploy, the running time must increase by at least this much to count as a slowdown. A busy machine or a
 /// slow disk can add this much to any job.
 const BUSY_MACHINE_MS: f64 = 250.0;
-/// The minimum duration of a slowdown, so that a spike does not count. The history before the slowdown must be equally
-/// long, so that a single burst of jobs is not taken as the normal speed. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS`
+/// A slowdown must last at least this long, so that a spike does not count. The normal speed before it must also have
+/// lasted this long, so that one burst of jobs is not taken as normal. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS`
 /// applies instead.
 const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
-/// A deploy counts as the cause of a slowdown even if the new version's first worker joined up to this long before the
-/// slowdown.
+/// A deploy can be blamed for a slowdown that begins up to this long after the new version's first worker joined.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
-/// A deploy counts as the cause of a slowdown even if it comes up to this long after the slowdown's estimated start.
-/// The estimate can be that much too early, because a deploy can cause a gap in which no job ends.
+/// A deploy can be blamed for a slowdown even if it came up to this long after the estimated start. The estimate can be
+/// too early, because no job might end for a while during a deploy.
 const DEPLOY_GAP_MS: i64 = 120_000;
-/// The running time can rise in several steps, for example during a rolling deploy. A step that lasts less than this
-/// counts as part of a single rise.
+/// Jobs can become slower in several stages, for example during a rolling deploy. Stages shorter than this count as one
+/// slowdown.
 const MAX_RAMP_MS: i64 = 900_000;
 /// A period with a steady running time becomes the new normal once it has this many attempts and has lasted for
 /// `SETTLED_MS`. Earlier periods are then ignored.
@@ -117,8 +115,8 @@ impl RunningTime {
     pub fn from_figures(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
         let periods = levels::periods(name, now_ms);
         let levels = levels::divide_into_levels(&periods);
-        // A short spike on top of a slowdown can hide the slowdown. So if none is found, ignore the newest rise in
-        // running time and search again, one rise at a time.
+        // A short spike can hide an earlier slowdown. So if no slowdown is found, drop the newest rise in running time
+        // and search again. Repeat this for each rise.
         let rises = levels
             .windows(2)
             .rev()
@@ -177,9 +175,9 @@ fn pooled_sample(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
-/// Returns whether the last of `levels` (periods with a steady running time) can serve as the baseline for a slowdown.
-/// It must be much faster than `now`, and must have been the normal state. That rules out a short dip, jobs that were
-/// fast by chance, and a period in which most attempts failed.
+/// Returns whether a slowdown can be measured against the last of `levels` (periods with a steady running time). That
+/// period must be much faster than `now`. It must also have been normal: not a short dip, not fast by chance, and not
+/// made up mostly of failed attempts.
 fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     let is_fast =
         |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);

@@ -21,8 +21,8 @@ use crate::sort::sort_by_key;
 /// Maximum number of trace events that are kept for the timeline, for all nodes together. Beyond that, old events are
 /// dropped.
 pub const MAX_TRACE_EVENTS: usize = 2_000;
-/// Maximum number of routine events among the [`MAX_TRACE_EVENTS`], so that they leave room for other events. Routine
-/// events are heartbeats, discovery probes, and join requests (a removed node sends two a second).
+/// At most this many of the [`MAX_TRACE_EVENTS`] are routine events, to leave room for the others. Routine events are
+/// heartbeats, discovery probes and join requests. A removed node sends two join requests a second.
 ///
 /// Read index requests have a separate limit of the same size, because every open page causes them.
 pub const MAX_REPEATED_TRACE_EVENTS: usize = 240;
@@ -94,7 +94,7 @@ pub struct NodeView {
     /// Whether the gateway has suspended the process with SIGSTOP. A frozen node is not `live`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub frozen: bool,
-    /// The damage that the node repairs at its start. Until it is done, the node is not `live`.
+    /// Describes the damage that the node is repairing during startup. The node is not `live` until the repair is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair: Option<String>,
     /// Whether the node was not expected to run when the gateway started: it had never run, or its cluster is only for
@@ -163,9 +163,8 @@ pub fn is_unstarted(nodes: &[NodeView]) -> bool {
     })
 }
 
-/// Returns a node's recent round-trip time to a peer. Uses the time of Raft requests if the peer acknowledges them, and
-/// otherwise the time of clock probes. Two followers exchange only clock probes, so their Raft measurement would be
-/// outdated.
+/// Returns a node's recent round-trip time to a peer, measured by Raft requests if the peer acknowledges them.
+/// Otherwise uses the clock probes, which are the only messages between two followers.
 pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
     let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
     (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
@@ -179,9 +178,8 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
         statuses.extend(&node.status);
         answers.push(node.census_entry());
     }
-    // Of the live nodes, use only those that belong to the right cluster. If they report several clusters and it is
-    // unclear which is right, use none of them. The members then come from the last known statuses of the nodes that
-    // are not live.
+    // Ignore live nodes that belong to the wrong cluster. If it is unclear which cluster is right, ignore all live
+    // nodes, and rely on the last known statuses of the others.
     let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }

@@ -10,7 +10,8 @@ use super::{
     rights::{Capability, RightSet},
 };
 
-/// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
+/// Maximum size of a token's `info` claim. It is limited because every gateway stores the `info` of each client that is
+/// online.
 const MAX_INFO_BYTES: usize = 1 << 10;
 /// How far in the future a token's issue time (`iat`) can be. Removing a user revokes only the tokens issued before the
 /// removal, so a token with a future `iat` would survive the removal.

@@ -18,8 +18,8 @@ pub(super) const MAX_BYTES: usize = 128 << 20;
 /// Memory counts as scarce above this total: subscriptions then stop reading far ahead of their clients. This value
 /// also limits the memory of the records that are held back for reordering.
 const SCARCITY_THRESHOLD_BYTES: usize = 24 << 20;
-/// While a reservation waits for memory, clients are disconnected until the total is down to this value. The largest
-/// page then fits.
+/// While a reservation is waiting for memory, clients are disconnected until the memory in use falls to this value.
+/// That leaves room for the largest page of records.
 const EVICTION_TARGET_BYTES: usize = 2 * SCARCITY_THRESHOLD_BYTES;
 /// How much of the memory budget must stay free when a large page of records is reserved, so that other work can go on.
 const LARGE_PAGE_HEADROOM_BYTES: usize = 8 << 20;
@@ -27,7 +27,7 @@ const LARGE_PAGE_HEADROOM_BYTES: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct Budget {
     total: AtomicUsize,
-    /// This field, `held_back` and `reserved` count memory that will be freed without any client having to read.
+    /// This counter and the next two cover memory that will be freed even if no client reads from its socket.
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
@@ -138,8 +138,8 @@ impl Budget {
             ),
         };
         let _first = self.queues[queue].lock().await;
-        // A large page skips the `turn` lock that the other queues share. It can wait a long time for slow readers to
-        // free memory, and holding the lock would block the other queues meanwhile.
+        // A reservation for a large page does not take the shared `turn` lock. It can wait a long time for memory, and
+        // would block all other reservations meanwhile.
         let _turn = match need {
             Need::LargePage(_) => None,
             _ => Some(self.turn.lock().await),

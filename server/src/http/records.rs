@@ -112,8 +112,8 @@ pub(super) struct Published {
 }
 
 impl Published {
-    /// `is_new_id` is true if the gateway generated the id. In that case, a duplicate can only come from a retry by the
-    /// client library, so it is not reported.
+    /// `is_new_id` is true if the gateway generated the id. A duplicate is then not reported, because it can only be
+    /// the gateway's own retry.
     pub(super) fn new(published: wiber_client::Published, is_new_id: bool) -> Self {
         Self {
             delayed: published.is_delayed(),

@@ -33,8 +33,8 @@ pub(super) const CLUSTER_ID_RULE: TextRule = ("the id from the event `connected`
 #[derive(Clone, Default)]
 pub(super) struct Origin {
     pub cluster: Option<String>,
-    /// An index in the cluster's log, from when the client last saw the topic. It tells whether the client's offsets
-    /// are still valid. 0 if the client has never seen the topic.
+    /// The cluster's log index when the client last saw the topic, or 0 if it never has. Used to check that the
+    /// client's offsets are still valid.
     pub log_index: u64,
 }
 
@@ -102,7 +102,8 @@ impl Resumption {
         }
     }
 
-    /// Returns the stream of records and notices. The stream ends only if the cluster differs from the client's cluster.
+    /// Returns the stream of records and notices. The stream ends only if the client's cluster has been replaced by
+    /// another one.
     pub(super) fn follow(mut self) -> Result<impl Stream<Item = Item> + Send, LineError> {
         let mut reader = self.reader()?;
         Ok(stream! {
@@ -130,7 +131,8 @@ impl Resumption {
         self.messages.reader(&self.subscribe.clone().start(self.start))
     }
 
-    /// Returns the frames to send for a frame that is not a record, or `None` if the cluster was replaced.
+    /// Handles a notice, which is any frame other than a record. Returns the frames to send to the client, or `None` if
+    /// the cluster was replaced.
     ///
     /// `is_checked` is true once the reader can detect by itself that the topic's offsets have restarted.
     async fn process_notice(
@@ -188,10 +190,11 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Makes the client's position refer to the current version of the topic, which `end` describes.
+    /// Updates the client's position to refer to the topic as it is now (`end`).
     ///
-    /// Returns a gap if the client resumed by Lamport time and delivery starts right after deleted records. The client
-    /// might not really have missed them, but nodes cannot tell: they do not keep the Lamport times of deleted records.
+    /// Returns a gap if the client might have missed deleted records: it resumed by Lamport time, and delivery starts
+    /// right after a deletion. The nodes cannot know for sure, because they do not keep the Lamport times of deleted
+    /// records.
     fn adopt_topic(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);
@@ -204,8 +207,8 @@ impl Resumption {
         })
     }
 
-    /// Returns the topic's end, or `None` if the nodes do not support that request. Nodes of the first release do not
-    /// support it. That is harmless, because their topics never restart their offsets.
+    /// Returns the topic's end, or `None` if the nodes are from the first release and do not support this request. That
+    /// is harmless, because on those nodes a topic's offsets never start over.
     async fn topic_end(&self, known: Option<TopicEnd>) -> Option<TopicEnd> {
         if known.is_some() {
             return known;

@@ -1,9 +1,8 @@
-//! Caches log entries, and the chunks into which log cleaning copies records. Workers often pull a backlog one job at a
-//! time. Without the cache, each pull would reread the job's whole entry or chunk from the disk.
+//! Caches log entries, including the chunks of records that log cleaning has copied. Without the cache, a worker that
+//! pulls one job at a time would reread a whole entry from the disk for each job.
 //!
-//! An entry is cached if a reader has used only part of it, because the next key or job is often in the same entry. An
-//! entry with many topics is also cached, because readers of the other topics will need it. The positions of an entry's
-//! records stay cached longer than the entry itself, because they use less memory.
+//! An entry is cached if it is likely to be needed again: a reader has used only part of it, or it contains many
+//! topics. The positions of its records stay cached longer than the entry, because they use less memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -37,8 +36,8 @@ pub(crate) struct EntryCache {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
-    /// Maps `(topic, log index of the topic's creation, an entry's first offset)` to that entry's log index. Covers
-    /// only entries that are cached whole in `records`.
+    /// Finds the log index of an entry that is cached whole in `records`. The key is `(topic, log index that created
+    /// the topic, the entry's first offset)`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
     directories: Cache<u64, TopicDirectory>,
     turns: [Semaphore; 64],

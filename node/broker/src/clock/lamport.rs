@@ -35,8 +35,8 @@ pub(super) const VALUES_PER_BLOCK: u64 = 1 << 24;
 /// A peer's value up to this limit is always accepted. At a million events a second, a clock needs 142 years to reach
 /// the limit. The limit is below 2^53, because some JSON readers round larger numbers.
 pub(super) const MAX_TRUSTED_VALUE: u64 = 1 << 52;
-/// Limits how far a peer's clock value can be ahead of this node's clock and still be accepted. The limit applies only
-/// to values above [`MAX_TRUSTED_VALUE`]. It equals twelve days at a million events a second.
+/// A peer's clock value above [`MAX_TRUSTED_VALUE`] is rejected if it is more than this far ahead of this node's clock.
+/// At a million events a second, this is twelve days.
 pub(super) const MAX_LEAP: u64 = 1 << 40;
 /// A peer's value above this limit is always rejected, so that some values remain for this node's own events.
 const MAX_PEER_VALUE: u64 = 1 << 62;
@@ -266,8 +266,8 @@ impl Shared {
         if value > self.refill_at.load(Relaxed) {
             self.refill(value);
         }
-        // Cap the result at the current ceiling. `value` can still be above the ceiling if the next ceiling could not
-        // be written.
+        // Never return more than `ceiling`, the highest value reserved on disk. `value` can be higher if reserving more
+        // has failed.
         value.min(self.ceiling.load(Acquire))
     }
 
@@ -278,8 +278,8 @@ impl Shared {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
                 reserver.asked = true;
-                // More values have now been requested. Raise `refill_at`, so that callers whose values are already
-                // reserved skip this function while the write runs.
+                // Raise `refill_at` while the disk write runs, so that callers whose values are already reserved skip
+                // this function.
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 /// The interval at which [`RunningTime::beat`] must be called.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
-/// The clock advances by at most this much between two beats. The limit exceeds `BEAT_INTERVAL`, because timers always fire a
-/// little late.
+/// The clock advances by at most this much between two calls of `beat`. This is more than `BEAT_INTERVAL`, because
+/// timers always fire a little late.
 const MAX_ADVANCE_US: u64 = 70_000;
 
 /// A clock that stands still while this process gets no processor time.

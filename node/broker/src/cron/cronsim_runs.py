@@ -62,8 +62,8 @@ for _ in range(int(sys.argv[1])):
     try:
         found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, zone)), 12))
         if any(time.hour != datetime.fromtimestamp(time.timestamp(), zone).hour for time in found):
-            # Skip this case, because cronsim returned a time that does not exist. With `*` in the minute or the hour,
-            # it can return a midnight that the switch to daylight saving time jumps over.
+            # Skip this case, because cronsim returned a time that does not exist. If the minute or the hour is `*`, it
+            # can return a midnight that is skipped when the clocks go forward.
             continue
         # Drop the runs that are not after the start. cronsim returns some if the start is in an hour that occurs twice
         # because the clocks go back. Also drop the runs after 2025, because zones may change their rules.

@@ -15,7 +15,8 @@ use crate::rpc::{
     link::{Link, LinkError, Reply},
 };
 
-/// The bounds of the window's size. When the unanswered appends have reached that size, the next one waits.
+/// The smallest and the largest size of the window. While the unanswered appends fill the window, the next append
+/// waits.
 const MIN_BYTES: usize = 2 * APPEND_BYTES;
 const MAX_BYTES: usize = APPEND_WINDOW * APPEND_BYTES;
 

@@ -28,8 +28,8 @@ pub(crate) fn write_founding_entry(
     own: RaftId,
     founding: &Membership,
 ) -> io::Result<()> {
-    // Do not write the founding entry if the log is empty only because damage destroyed its entries. The lost entries
-    // might have changed the membership, so the founding entry could restore an outdated membership.
+    // Do not write the founding entry if the log is empty only because it was damaged. The lost entries might have
+    // changed the members, and the founding entry would bring back the original ones.
     let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
     if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
         return Ok(());

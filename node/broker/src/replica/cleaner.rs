@@ -7,9 +7,10 @@ use tokio::sync::Semaphore;
 
 /// The state that the cleaning task shares with the node's other tasks.
 pub(crate) struct Cleaner {
-    /// A permit that keeps cleaning and erasures from overlapping. Cleaning acquires the permit before it reads the
-    /// records to copy, and releases it once the chunk with the copies is committed. If an erasure ran in between, the
-    /// chunk would write the erased records back into the log.
+    /// Keeps log cleaning and erasures from overlapping. Otherwise cleaning could read a record just before it is
+    /// erased, and then copy it back into the log.
+    ///
+    /// Cleaning holds this permit from before it reads the records until their copies are committed.
     pub copy_turn: Semaphore,
     /// The log index of a cancelled erasure. Log formats below 4 cannot record a cancellation, so the leader stores it
     /// here, in memory.

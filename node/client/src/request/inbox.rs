@@ -1,8 +1,8 @@
 //! The subscription that receives the replies to a client's requests. The first request starts it.
 //!
-//! Normally the subscription detects a new cluster by its cluster id. Nodes of the first release do not report that id.
-//! So after a reconnect, the client also checks whether the inbox topic is shorter than before. If it is shorter, the
-//! cluster is new, and the client reads the topic from the beginning.
+//! If the cluster is replaced, the client must read the inbox topic from the beginning. A changed cluster id normally
+//! reveals this, but nodes of the first release report no id. So after a reconnect, the client also checks whether the
+//! inbox topic has become shorter.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -121,8 +121,8 @@ impl ReplyDispatcher {
         let mut subscription = self.subscribe(SubscribeStart::New);
         // The latest connection error of each node. Errors are collected only until the first connection succeeds.
         let mut lost = BTreeMap::new();
-        // Set after a reconnect, to the offset where the subscription continued. The client then checks whether the
-        // topic ends before that offset, which would mean that the topic was replaced. Reset to `None` after the check.
+        // After a reconnect: the offset where the subscription continued, until it has been checked. If the topic ends
+        // before this offset, the topic was replaced.
         let mut unverified = None;
         loop {
             let event = tokio::select! {
@@ -150,8 +150,8 @@ impl ReplyDispatcher {
                         let _ = asked.send(*record);
                     }
                 }
-                // The subscription reconnects by itself. Until the first connection succeeds, requests that time out
-                // report these reasons.
+                // The subscription reconnects by itself. Until it has connected once, keep the reason for each failure,
+                // so that a request that times out can report it.
                 SubscriptionEvent::Disconnected { reason } => {
                     unverified = None;
                     if self.ready.borrow().is_err() {

@@ -85,8 +85,8 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            // If the run uses log format 2, start no ordered subscriber for the pattern `>`. In that format some topics
-            // have gaps in their offsets, which the check for `--order` would reject.
+            // In log format 2, some topics have gaps in their offsets, which the check for `--order` would reject. So
+            // in that format, start no ordered subscriber for all topics (`>`).
             if format_2_after.is_none() || pattern != ">" {
                 tokio::spawn(clients.ordered_subscriber(number, pattern).run());
             }
@@ -109,8 +109,9 @@ impl Clients {
     }
 
     /// Reads every topic through the node `host`, first with strong and then with local consistency. Retries until the
-    /// node answers. Skips the strong read if `has_all` returns false, which means that the node lacks some committed
-    /// records.
+    /// node answers.
+    ///
+    /// `has_all` says whether the node has all committed records. If not, the strong read is skipped.
     pub async fn read_through(&self, host: usize, has_all: impl Fn() -> bool) {
         self.reader(self.next_probe_number())
             .read_through(host, has_all)
@@ -147,8 +148,8 @@ impl Clients {
         self.cluster.run_oracle_checks();
         let most = behind();
         self.cluster.world.count(Count::Lag);
-        // Use `most` as an upper bound only if the node has not stopped or restarted since the client connected.
-        // Otherwise the oracle might have missed the node's last records, and `most` would be too low.
+        // `most` is reliable only if the node has kept running since the client connected. After a stop, the
+        // simulation's checker might have missed the node's last records, so `most` could be too low.
         let lives = match (&wire.process, self.cluster.hosts[wire.host].process()) {
             (Some(then), Some(now)) => Arc::ptr_eq(then, &now),
             _ => false,

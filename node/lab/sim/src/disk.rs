@@ -108,8 +108,8 @@ impl Disk for SimDisk {
 
 /// Returns whether a node is allowed to continue after a failed disk operation on `path`.
 ///
-/// It is for files that it always replaces whole, because it can retry those writes later: `.sum` and `.locator` files,
-/// `lamport`, `peers` and `identity`. It is also allowed for the data folder itself.
+/// This is allowed for the data folder itself, and for files that are always replaced whole, because those writes can
+/// be retried later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());

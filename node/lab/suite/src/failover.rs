@@ -1,5 +1,5 @@
-//! Measures the `failover` and `silence` rows of the results: how long publishing is interrupted when the leader is
-//! killed, stopped or frozen.
+//! The `failover` and `silence` benchmarks: how long publishing is interrupted when the leader is killed, stopped or
+//! frozen.
 //!
 //! The same message is sent to the other nodes every few milliseconds until one of them acknowledges it.
 

@@ -1,5 +1,5 @@
-//! Measures the row `jobs`: a queue under a realistic load, with many connections that each hold one job. Each round
-//! restarts each system from scratch.
+//! The `jobs` benchmark: a queue under a realistic load, with many connections that each hold one job. Every system is
+//! restarted from scratch for each round.
 
 mod libraries;
 mod loads;

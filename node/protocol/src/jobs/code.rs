@@ -19,8 +19,8 @@ use crate::{
 pub enum Declarer {
     /// The program reads the queue, and changes no setting.
     Reader,
-    /// The program enqueues or runs jobs. Each of its settings is applied only if it differs from what programs last
-    /// declared.
+    /// The program enqueues or runs jobs. A setting is applied only if its value differs from the one that a program
+    /// last declared.
     Use,
     /// The program declares the queue explicitly, so all values are applied.
     Declare,

@@ -143,7 +143,7 @@ pub enum Command<'a> {
     },
     /// Lists the members of the cluster with their addresses.
     Nodes,
-    /// Asks which log entry created a topic. The topic's offsets count from that entry. A pattern is treated as an
+    /// Asks which log entry created a topic, and so started its offsets. A topic pattern gets the same answer as an
     /// unknown topic.
     Origin {
         topic: &'a str,

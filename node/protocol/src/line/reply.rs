@@ -143,13 +143,15 @@ pub enum Reply<'a> {
         topic: &'a str,
         group: &'a str,
     },
-    /// The record cannot be answered. For an `ACK`, the consumer group has not delivered the record yet. For a `NACK`,
-    /// this connection does not hold the record.
+    /// An `ACK` names a record that the consumer group has not delivered yet, or a `NACK` names a record that this
+    /// connection does not hold.
     NotDelivered {
         offset: u64,
     },
-    /// Retention deleted the requested records. The topic still has the records from `start` to `end`, or none if `end`
-    /// is below `start`. For a topic pattern, both are Lamport times, and only the records after `start` remain.
+    /// Retention deleted the requested records. For a topic, the offsets from `start` to `end` remain, or none if `end`
+    /// is below `start`.
+    ///
+    /// For a topic pattern, `start` and `end` are Lamport times, and only the records after `start` remain.
     OffsetOutOfRange {
         start: u64,
         end: u64,

@@ -31,7 +31,7 @@ export class Batch {
   parts: Part[] = [];
   #bytes = 0;
 
-  /** `owner` says what the messages are stored with, a job's completion or a step. It is used in error messages. */
+  /** `owner` is for error messages. It names what the messages are committed with: a job's completion, or a step. */
   constructor(
     private readonly owner: string,
     private readonly maxMessageBytes: number,

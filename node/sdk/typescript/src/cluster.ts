@@ -60,11 +60,10 @@ export interface AskOptions {
   /** The number of final lines. */
   count?: number;
   /**
-   * Whether the commands change state. If so, an attempt that got no answer could still take effect. When the
-   * request fails after such an attempt, it throws `OutcomeUnknown`.
+   * Whether the commands change state. If so, a failed request throws `OutcomeUnknown` when one of its attempts got
+   * no answer, because that attempt could still take effect.
    *
-   * The exception is an error whose code is listed in `final`. That error proves that no attempt took effect, so it
-   * is thrown unchanged.
+   * An error with a code listed in `final` is thrown unchanged, because it proves that no attempt took effect.
    */
   changes?: boolean;
   final?: string[];
@@ -73,8 +72,8 @@ export interface AskOptions {
   /** Whether the commands add jobs to the queues in `needs`. If so, a queue that has been deleted is declared again. */
   stores?: boolean;
   /**
-   * Treats the commands as reads. An unanswered read is harmless, so the client does not tell the cluster to refuse
-   * further commands from its connection.
+   * Marks the commands as reads. After an unanswered change, the client tells the cluster to refuse that
+   * connection's commands. An unanswered read is harmless, so this is skipped.
    */
   reads?: boolean;
   /** If a node fails with an error that contains this text, the request throws `Unavailable` instead of retrying. */
@@ -112,8 +111,8 @@ export class Cluster {
   #hasMajority = false;
   #members: string[] = [];
   /**
-   * When a different cluster first answered, and when it last answered. Cleared as soon as the client's own cluster
-   * answers.
+   * The first and the last time that a node of the wrong cluster answered. Cleared as soon as the client's own
+   * cluster answers.
    */
   #strandedMs: [number, number] | undefined;
   readonly #connections = new Set<Connection>();
@@ -144,16 +143,16 @@ export class Cluster {
   }
 
   /**
-   * Whether the client is stuck between two clusters: for `STRANDED_MS`, its own cluster has not answered, and a
-   * different one has. That cluster answers at too few addresses for the client to switch to it.
+   * Whether the client is stuck between two clusters. For `STRANDED_MS`, only a different cluster has answered, but
+   * at too few addresses for the client to switch to it.
    */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
   }
 
   /**
-   * Returns a wrapper around this cluster whose requests stop retrying once `until` is set. Otherwise the retries
-   * would keep a stopped worker's process alive.
+   * Returns a wrapper that sends requests to this cluster, but stops retrying them once `until` is set. Otherwise
+   * retries would keep the process alive after its worker has stopped.
    */
   until(until: Latch | undefined): Asker {
     return {
@@ -227,8 +226,8 @@ export class Cluster {
   }
 
   /**
-   * Declares the queues that a request needs, and returns the shared connection. Usually the queues are already
-   * declared and the connection is open, so no promise is needed.
+   * Declares the queues that a request needs, and returns the shared connection. Returns it without a promise in
+   * the usual case: the queues are already declared and the connection is open.
    */
   #linkFor({ needs = [], stores, until }: AskOptions): Connection | Promise<Connection> {
     const trustMs = stores && this.isOlder ? QUEUE_RECHECK_MS : undefined;
@@ -264,8 +263,8 @@ export class Cluster {
       try {
         await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
-        // Throw a new `NodeFailed` without the `mayBeDone` flag. Only `REVOKE` has been sent so far, so the caller's
-        // own change cannot have taken effect.
+        // Drop the error's `mayBeDone` flag. Only `REVOKE` has been sent so far, so the caller's own change cannot have
+        // taken effect.
         throw error instanceof NodeFailed ? new NodeFailed(error.message) : error;
       } finally {
         via.revoking = undefined;
@@ -312,8 +311,8 @@ export class Cluster {
   }
 
   /**
-   * Connects to `address`. With `prefersLeader`, reconnects to the leader if the leader's address is one of the
-   * configured addresses, because a follower serves jobs a third slower.
+   * Connects to `address`. With `prefersLeader`, then switches to the leader, because a follower serves jobs a
+   * third slower. It switches only if the leader's address is among the configured ones.
    */
   async #openAt(address: string, asksFormat: boolean, prefersLeader: boolean): Promise<Connection> {
     let leader: string | null | undefined;
@@ -456,9 +455,9 @@ export class Cluster {
       );
     const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
     if (this.id) {
-      // Also switch if a majority of the last known members now belongs to one new cluster. The vote above is not
-      // enough, because it needs a majority of all known addresses. Former members are among those and never answer, so
-      // they could block the switch to a restored cluster.
+      // Also switch if a majority of the last known members now belongs to one new cluster. The vote above counts all
+      // known addresses, including former members that never answer. Those could block the switch to a restored
+      // cluster.
       const moved = votes.filter((vote) => this.#members.includes(vote.address));
       if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
       return;

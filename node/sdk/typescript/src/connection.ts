@@ -127,8 +127,8 @@ export class Connection {
    */
   name = "";
   /**
-   * The `REVOKE` request in progress on this connection, if any. It makes the cluster refuse late writes from this
-   * client's lost connections. All calls that depend on it await this one promise.
+   * The `REVOKE` request in progress, if any. Concurrent callers share this one promise. `REVOKE` makes the cluster
+   * refuse late writes from connections that this client has lost.
    */
   revoking: Promise<void> | undefined;
   members: string[] = [];
@@ -137,8 +137,8 @@ export class Connection {
   /** Whether an unanswered command keeps the process alive. An idle connection never keeps the process alive. */
   keepsProcess = true;
   /**
-   * Receives the lines of a subscription or a membership. The socket is not read while a returned promise is
-   * pending.
+   * Receives the lines that the node pushes to a subscriber or a group member. If it returns a promise, reading
+   * from the socket pauses until the promise settles.
    */
   onPush: ((text: string) => Promise<void> | undefined) | undefined;
   closesWhenSilent = true;

@@ -107,10 +107,10 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers a job's step and the messages sent with it, all in one line.
+    /// Sends one answer line for a job's step and all the messages that came with it.
     ///
-    /// If a message is refused because of its id, the line names that id. If several messages share the id, the line
-    /// also ends with the position of the refused one.
+    /// If a message is refused because of its id, the line names that id. If the id is ambiguous, the line ends with
+    /// the message's position.
     fn answer_step(
         &mut self,
         queue: &str,
@@ -199,8 +199,8 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // An `ENQUEUE` with `--sole` arrives here as `Request::Publish`. If it is refused for a reason that applies
-        // only to jobs, the client must still get the reply of an `ENQUEUE`.
+        // An `ENQUEUE` with `--sole` arrives here as `Request::Publish`. Recognise it by a refusal that only jobs can
+        // get, and answer it as an `ENQUEUE`.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)
@@ -268,8 +268,8 @@ impl Responder<'_> {
                     &mut self.out,
                 );
             }
-            // Report the result as unknown. `Sweeping` means here that a long deletion is stuck. The other outcomes are
-            // unexpected for this kind of record.
+            // Report the result as unknown. Here, `Sweeping` means that a long deletion is stuck. The remaining
+            // outcomes should not occur for this kind of record.
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
@@ -299,8 +299,8 @@ impl Responder<'_> {
         }
     }
 
-    /// Writes the answer to a `BATCH` line, if the next batch starts at record number `at`. `heads` lists the batches
-    /// that are not answered yet.
+    /// If a batch starts at record number `at`, writes the answer to its `BATCH` line. `heads` lists the batches that
+    /// are not answered yet.
     fn answer_batch_line(&mut self, heads: &mut &[BatchStart], at: usize) {
         if let [(first, count), later @ ..] = *heads
             && *first == at

@@ -1,8 +1,8 @@
-//! Shortens times to live and delays by the *gap*, the time between a backup and its restore.
+//! Shortens times to live and delays by the *gap*, the time between a backup and its restore. The restored node does
+//! this in one log entry, before it serves clients.
 //!
-//! Advancing the replicated clock by the gap would be simpler. But after restoring an old backup, retention would then
-//! delete the records that the operator wanted back. The whole adjustment is one log entry, which the restored node
-//! applies before it serves clients.
+//! Advancing the replicated clock by the gap would be simpler. But with an old backup, retention would then delete the
+//! very records that the operator wanted back.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ impl State {
             from_ms: gap_ms,
             to_ms: 0,
         };
-        // Advance the clock by 1 ms, so that records whose time to live ran out between the backup and the restore
-        // expire in this entry. Shortening alone would leave them 1 ms.
+        // Shortening a time to live always leaves at least 1 ms. So advance the clock by 1 ms: records that ran out
+        // between the backup and the restore then expire in this entry.
         self.advance_clock(self.clock_ms + 1);
         self.streams.time.add_restore_downtime(gap_ms);
         self.delayed.shorten_delays(gap_ms, self.clock_ms);

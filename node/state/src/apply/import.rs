@@ -92,8 +92,8 @@ impl State {
                 let topic = self.topics.get(name).ok_or(PublishOutcome::NoSuchTopic)?;
                 let first = topic.first_offset_in_growing(0);
                 let is_too_far = first <= *end && last.saturating_sub(first) > MAX_SEGMENT_OFFSETS;
-                // If the jump in offsets is too large for the current index segment, end the segment. This request is
-                // refused, and a retry succeeds in the next segment.
+                // If the jump in offsets is too large for the current index segment, end the segment and refuse the
+                // request. A retry then succeeds in the next segment.
                 self.index.growing.is_ended |= is_too_far;
                 let is_in_entry = topic.growing_runs(now.log_index).next().is_some();
                 let is_valid = (*end..=MAX_SEQUENCE).contains(last);

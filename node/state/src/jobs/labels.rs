@@ -8,7 +8,7 @@ use crate::journal::Journaled;
 /// Identifies an interned text. The label 0 stands for no text.
 pub(crate) type Label = u64;
 
-/// The interned texts. A text is removed as soon as no card uses it.
+/// The interned texts. A text is removed as soon as no stored job uses it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Labels {
     pub(super) texts: Journaled<Label, Arc<str>>,
@@ -18,8 +18,8 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    /// Loads the saved texts, with no uses counted yet. The caller must then call [`Self::count_use`] for every label
-    /// in every job's stored state.
+    /// Loads the saved texts, with all use counts at 0. The caller must then go through the stored jobs, and call
+    /// [`Self::count_use`] for each label that they contain.
     pub(super) fn new(texts: Journaled<Label, Arc<str>>) -> Self {
         Self {
             numbers: texts.iter().map(|(label, text)| (text.clone(), *label)).collect(),

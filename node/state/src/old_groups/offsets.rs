@@ -1,13 +1,13 @@
 //! The offsets of a topic, as consumer groups see them before log format 3.
 //!
-//! Deleting records from the middle of a topic leaves a *gap*. A group skips gaps silently, and gaps do not count
-//! towards `GROUP_WINDOW`.
+//! Records deleted from the middle of a topic leave a *gap*. A group skips gaps silently, and they do not count towards
+//! `GROUP_WINDOW`.
 //!
-//! Deleting records from the topic's start leaves no gap, because the group's members must be told of that loss. Those
-//! offsets count as stored until the leader makes the group skip them.
+//! Records deleted from the start are not a gap, because the group's members must be told of that loss. They still
+//! count as stored until the leader makes the group skip them.
 //!
-//! So in a topic without gaps, no decision depends on the topic's start offset. That matters in log format 1, where the
-//! start offset can differ between nodes, but their decisions must not.
+//! So in a topic without gaps, a group's decisions never depend on where the topic starts. Log format 1 needs this,
+//! because there the start can differ between nodes.
 
 use super::GROUP_WINDOW;
 use crate::{Topic, Topics};

@@ -25,7 +25,8 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether the row is *light*. The number of rows is limited, but all light rows with the same key count as one.
+    /// Whether the row is *light*. All light rows with the same key count as one towards the limit on the number of
+    /// rows.
     ///
     /// These records have light rows:
     ///
@@ -45,8 +46,8 @@ impl<'a> Row<'a> {
         self.key.map(|key| &**key)
     }
 
-    /// Returns whether the record is a job's result in `results.<queue>`. No other record has both `is_light` and a
-    /// time to live. A stored result is counted as one ended job.
+    /// Returns whether the record is a job's result in `results.<queue>`. Only results have both `is_light` and a time
+    /// to live. Each result counts as one ended job.
     pub(super) fn is_result(&self) -> bool {
         self.is_light && self.ttl_ms > 0
     }

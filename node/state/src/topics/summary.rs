@@ -48,8 +48,8 @@ pub(super) struct Summary {
     pub due: BTreeSet<(u64, Arc<str>)>,
     /// The topics whose records expire by cluster time, sorted by their next expiry.
     ///
-    /// Cluster time keeps running while the cluster is down, but the replicated clock, which `due` uses, does not. So
-    /// subtract the cluster's total downtime from these times before you compare them with those in `due`.
+    /// To compare these times with those in `due`, first subtract the cluster's total downtime. `due` uses the
+    /// replicated clock, which stops while the cluster is down. Cluster time keeps running.
     pub aged: BTreeSet<(u64, Arc<str>)>,
     /// The topics that keep the records of finished jobs for a while, sorted by when the next such record is due for
     /// deletion.
@@ -67,9 +67,8 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn from_topic(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.next_expiry_ms(), topic.uncounted_downtime_ms());
-        // Do not count the records of the hidden topic with the jobs' results and errors. The hidden topic of read
-        // markers does count, because older versions treat its records as ordinary ones, and all versions must compute
-        // the same count.
+        // Do not count the hidden topic that stores the jobs' results and errors. The other hidden topic, for read
+        // markers, must be counted: older versions count it, and all versions must agree on the total.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

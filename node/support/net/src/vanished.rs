@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval between two reads of the kernel's socket table.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A connection ends when its packets stay unanswered for this long. The number of unanswered packets must also have
-/// risen during this time.
+/// A connection is closed when its packets stay unanswered for this long, provided that their number has grown in that
+/// time.
 const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection stays suspected after [`ConnectionWatch::suspect`]. A suspected connection is closed as soon
 /// as [`SUSPECT_PACKETS`] packets in a row are unanswered. The kernel takes at least 1.4 s to send that many packets.
@@ -119,10 +119,10 @@ impl ConnectionWatch {
         });
     }
 
-    /// Marks the connection of `peer` as shared by many clients. `suspect` then ignores this connection.
+    /// Marks the connection of `peer` as shared by many clients, so that `suspect` ignores it.
     ///
-    /// Otherwise the connection would almost always be suspected because of one of its clients, and a short network
-    /// fault would disconnect them all.
+    /// Otherwise one client or another would keep the connection under suspicion almost all the time, and a short
+    /// network fault would disconnect them all.
     pub fn mark_shared(&self, peer: SocketAddr) {
         self.edit_peer_socket(peer, |watched| watched.is_shared = true);
     }
@@ -138,9 +138,9 @@ impl ConnectionWatch {
     /// Checks the connections at regular intervals. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
-        // Lets the loop skip an expensive read of the socket table. Holds `(the kernel's count of timeouts, time)` from
-        // the last read, if the table was long and no connection had unanswered packets. Reads are skipped until the
-        // count changes, for at most `MAX_READ_INTERVAL`.
+        // Set when the socket table was long and showed no unanswered packets, as `(the kernel's count of timeouts,
+        // time)`. The loop then skips the expensive read of the table until that count changes, or `MAX_READ_INTERVAL`
+        // has passed.
         let mut calm: Option<(u64, Instant)> = None;
         loop {
             if std::mem::take(&mut has_suspects)

@@ -78,7 +78,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     conn.ask("PUB q runs");
     let running = frozen.line();
     assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
-    // Delay the job, so that by its delivery the worker's last command is too old to prove that the worker is alive.
+    // Delay the job. When it is delivered, the worker's last command is then too old to prove that the worker is alive.
     conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
     assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
 

@@ -6,7 +6,7 @@ use prost::{Message, Oneof};
 use serde::{Serialize, Serializer, ser::Error as _};
 use serde_json::value::RawValue;
 
-/// The answer to the command `id`, or a push. An empty reply is a ping.
+/// The answer to the command with this `id`, or a message that the server pushes unasked. An empty reply is a ping.
 #[derive(PartialEq, Message, Serialize)]
 pub(crate) struct Reply {
     #[prost(uint32, tag = 1)]
@@ -145,8 +145,8 @@ pub(crate) struct Subscribed {
     pub was_recovering: bool,
 }
 
-/// Tells the client its new position in a channel. Applies to the channels that the client is subscribed to through its
-/// token (the `channels` claim).
+/// Tells the client its new position in a channel. Used for the subscriptions that come from the `channels` claim of
+/// the client's token.
 #[derive(PartialEq, Message, Serialize)]
 pub(crate) struct Repositioned {
     #[prost(bool, tag = 1)]

@@ -1,5 +1,5 @@
-//! Compares the nodes with the cluster's newest membership: which processes are members, which members are missing on
-//! the page, and which nodes can serve clients.
+//! Compares the running nodes with the cluster's newest membership, to find out which are members, which members the
+//! page does not show yet, and which nodes can serve clients.
 
 use wiber_api::view::{NodeView, newest_members};
 use wiber_protocol::{
@@ -13,8 +13,8 @@ use crate::cluster::{event_texts, pace::Urgency};
 /// The nodes that the gateway connects to, as derived from the cluster's membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// The nodes that are not listed in `cluster.yaml`: members, and removed members that still run. Their addresses
-    /// come from the membership.
+    /// The nodes that the gateway knows only from the cluster's membership, not from `cluster.yaml`. This includes
+    /// removed members that are still running.
     pub(crate) discovered: Vec<NodeSpec>,
     /// All nodes that can serve clients, configured or not.
     pub(crate) serving: Vec<NodeSpec>,
@@ -130,8 +130,8 @@ impl ViewBuilder {
                     .cloned(),
             );
         }
-        // During a rejoin, a voter and a learner have the same name. Sort the voters first, so that the loop below
-        // takes the voter's address.
+        // While a node rejoins, it is listed twice under one name: as a voter and as a learner. Sort voters first, so
+        // that the loop below takes the voter's address.
         let mut listed: Vec<_> = members.iter().flat_map(|members| &members.0).collect();
         listed.sort_by_key(|member| !member.voter);
         for member in listed {

@@ -53,7 +53,7 @@ impl FeedReader {
         }
     }
 
-    /// Returns the next event, or the reason why the reader must leave the feed.
+    /// Returns the next event, or the reason why the reader must stop using the shared subscription (the feed).
     pub(super) fn poll_next(
         &mut self,
         wanted: &ReaderSpec,

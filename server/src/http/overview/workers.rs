@@ -19,8 +19,8 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
-/// How long to cache the report on which jobs have become slower, for each job name. With the most names that a cluster
-/// allows, this adds up to about ten seconds.
+/// The report on slow jobs is cached for this long, multiplied by the number of job names. At the cluster's limit of
+/// names, that is about ten seconds.
 const CACHE_MS_PER_NAME: u64 = 30;
 
 #[derive(JsonSchema)]

@@ -1,5 +1,5 @@
-//! Finds the trace events of one message: those whose range of log entries or records contains it. If sampling dropped
-//! one of them, it stays missing; no later event is used in its place.
+//! Finds the trace events that cover one message. An event that sampling has dropped stays missing: no later event is
+//! used in its place.
 
 use std::collections::BTreeMap;
 
@@ -122,8 +122,7 @@ impl<'a> MessageFacts<'a> {
         };
 
         let acknowledgement = about.iter().copied().find(|event| is_acknowledgement(event));
-        // Find the entry's first commit, because each later leader commits the entry again. Use a later leader's commit
-        // only if no node recorded an earlier commit.
+        // Every new leader commits the entry again. Use the earliest commit that any node has recorded.
         let first_term = if acknowledgement.is_some() {
             term
         } else {

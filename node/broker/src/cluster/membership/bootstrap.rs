@@ -14,8 +14,8 @@ use crate::replica::Replica;
 /// The pause between two checks whether a member's engine is ready.
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Starts the first election of a new cluster on the founder, and waits for it on the other nodes. Returns when that
-/// election has begun, or when the founder's head start is over.
+/// Holds the first election of a new cluster. The member with the smallest name (the founder) starts it, and the others
+/// wait for it. Returns when the election has begun, or when the wait for the founder times out.
 pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCluster) -> anyhow::Result<()> {
     let has_begun = || replica.raft.state(|state| state.term()) > 0;
     if !formed.founding.members.contains_key(&replica.own) || has_begun() {

@@ -183,8 +183,8 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Answers [`Request::Entries`] without opening the log. If it finds no entries, it fails instead of answering that
-    /// there are none: only an opened log could tell for sure.
+    /// Answers [`Request::Entries`] without opening the log. Finding no entries is an error, not an empty answer,
+    /// because only an open log can prove that there are none.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk, .. } = self.clone();
         let read =

@@ -149,9 +149,9 @@ impl FileRepairer {
     }
 
     async fn scrub_small_files(&self) -> io::Result<()> {
-        // Check the log's small files first, and stop on any error except a full disk. The error could mean that the
-        // data folder was emptied or unmounted. Going on would recreate the identity file there, and a node refuses to
-        // start from a folder that has an identity but no log.
+        // Check the log's small files first, and stop on any error except a full disk. The data folder might have been
+        // emptied or unmounted. Going on would then recreate only the identity file, and a node refuses to start with
+        // an identity but no log.
         let in_log = match self.scrub_log_metadata(None).await {
             Err(error) if !is_disk_full(&error) => return Err(error),
             in_log => in_log,

@@ -238,8 +238,8 @@ impl CoordinatorTask {
         let Some(view) = self.proposer.view(&state) else {
             return CheckOutcome::NoSuchGroup;
         };
-        // Refresh the saved generation: the number of times that a topic of this name was deleted. The state resets
-        // that number to 0 when it forgets the deleted topic, so the saved value can be too high.
+        // Refresh `generation`, which counts how often a topic of this name was deleted. Our copy could be too high,
+        // because the count restarts at 0 when the cluster forgets a deleted topic.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.end_finished_deliveries(now, view);
         if !may_plan || now < self.retry_at {

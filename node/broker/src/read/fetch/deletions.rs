@@ -1,8 +1,8 @@
-//! Detects when a reader of a pattern misses records because of a purge, a deleted topic or a topic's own limits.
+//! Detects when a reader of a topic pattern has missed records because they were deleted: by a purge, with their topic,
+//! or by the topic's own limits.
 //!
-//! Only deletions at the start of a topic count as a loss, just as they do for a reader of one topic. The times of
-//! deleted records are not kept, so it can be unclear whether the reader had already read them. When in doubt, this
-//! module reports a loss.
+//! Only deletions at the start of a topic count, as they do for a reader of one topic. The times of deleted records are
+//! not kept, so it can be unclear whether the reader had already read them. When in doubt, this module reports a loss.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,10 +17,10 @@ use crate::replica::Replica;
 const MAX_CHECKED_TOPICS: usize = 16;
 
 impl Replica {
-    /// Returns whether records after `place` that match `pattern` might have been deleted.
+    /// Returns whether any records that match `pattern` and come after `place` might have been deleted.
     ///
-    /// Looks only at deletions made by the log entries from the index `*unchecked` on. Then advances `*unchecked` to
-    /// the end of the log.
+    /// `*unchecked` is the index of the first log entry to check for deletions. The call advances it to the end of the
+    /// log.
     pub(in crate::read) async fn may_miss_deleted_records(
         &self,
         pattern: &Pattern,

@@ -171,8 +171,8 @@ impl Page {
         })
     }
 
-    /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if a cut has deleted that part
-    /// of the log in the meantime.
+    /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if that part of the log has
+    /// been deleted in the meantime.
     pub(super) fn add_from_disk(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
         if self.add_located(reader) {
             return Ok(());
@@ -257,11 +257,11 @@ impl Page {
         (position.note.log_index, self.topic.clone(), piece)
     }
 
-    /// Adds records from an entry whose layout is cached. Calls `read` to load each needed byte range (piece) of the
-    /// entry.
+    /// Adds records from an entry whose layout is cached. Calls `read` to load only the byte ranges (pieces) that are
+    /// needed.
     ///
-    /// Returns false if the caller must read the whole entry instead. That includes an unreadable or damaged piece: the
-    /// read of the whole entry then reports the error and starts the repair.
+    /// Returns false if the caller must read the whole entry instead. This also happens if a piece is unreadable or
+    /// damaged, so that the full read reports the error and starts the repair.
     fn add_by_cached_layout(
         &mut self,
         position: &Position,
@@ -288,9 +288,8 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
-            // For a sequential reader, return false, so that the caller reads the whole entry instead of single pieces.
-            // A reader looks sequential if it needs a second piece from disk, or if it continues right after a cached
-            // piece.
+            // If the reader seems to read sequentially, return false: the caller then reads the whole entry instead of
+            // single pieces. The signs are a second read from disk, or a read that starts right after a cached piece.
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records

@@ -65,8 +65,7 @@ pub struct Publisher {
     session: Session,
     /// Identifies the connection's open atomic batches.
     id: u64,
-    /// `(routes from subjects to streams, timestamp)`. Both are read once per `batch`, and reused for all of its
-    /// messages.
+    /// The routes from subjects to streams, and the timestamp for new messages. Both are read once per `batch`.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     batch: Batch,
     /// A complete atomic batch that waits to be appended after the records in `batch`.
@@ -270,9 +269,9 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = MessageDraft::new(message.subject, block, self.bodies.copy(body));
-        // A message that a consumer delivers keeps its original subject, so storing it could cause a loop or bypass the
-        // rights check for that subject. Drop such a message if the target stream is the consumer's own, or if the
-        // target stream stores that subject.
+        // A message delivered by a consumer keeps its original subject. Drop it if the target is the consumer's own
+        // stream, or a stream that stores that subject. Storing it there could cause a loop, or bypass the subject's
+        // permission check.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

@@ -106,8 +106,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
     is_replaced.into_inner()
 }
 
-/// On a full disk, group members cannot acknowledge. The replicated clock still advances whenever a record expires, so
-/// the members miss their deadlines. These timeouts must not use up a job's attempts.
+/// Timeouts that a full disk causes must not use up a job's attempts. On a full disk, workers cannot acknowledge. They
+/// then miss their deadlines, because each expiring record still advances the replicated clock.
 #[test]
 fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {

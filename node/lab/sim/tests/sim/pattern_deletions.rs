@@ -1,5 +1,5 @@
-//! Tests that a reader that resumes a pattern subscription with `--deletions` is notified of every deletion that it
-//! missed. The position of the deleted records in the node's index must not matter.
+//! Tests resuming a pattern subscription with `--deletions`. The reader must be told of every deletion that it missed,
+//! wherever the deleted records were in the node's index.
 
 use std::time::Duration;
 

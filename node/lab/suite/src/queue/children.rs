@@ -1,5 +1,5 @@
-//! Compares the speed of one parent's children with the speed of the same number of plain jobs. Then cancels a parent
-//! while all its children are waiting.
+//! Measures how fast child jobs run, compared with the same number of plain jobs. Then cancels a parent job while all
+//! its children are waiting.
 
 use std::{
     ops::Range,
@@ -37,8 +37,8 @@ fn pull_parent(conn: &mut Conn) -> anyhow::Result<String> {
     Ok(receipt)
 }
 
-/// Sends the `STEP --join` requests that give a parent job the children at `positions` to wait for. `total` is the
-/// number of all its children.
+/// Sends the `STEP --join` requests that make a parent job wait for the children at `positions`. The parent has `total`
+/// children in all.
 fn list_children(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
     let piece = |at| {
         let from = positions.start + at * CHILDREN_PER_REQUEST;

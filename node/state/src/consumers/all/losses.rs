@@ -25,16 +25,20 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// Two limits on the work that [`Consumers::update_deletion_counts`] does for one log entry. It skips a topic with more
-/// than `MAX_RECOUNTED_CONSUMERS` consumers, and a consumer with more than `MAX_RECOUNTED_ITEMS` waiting keys, lanes
-/// and cancelled jobs.
+/// Limits the work of [`Consumers::update_deletion_counts`] for one log entry: a topic with more consumers than this is
+/// skipped.
+///
+/// Likewise, a consumer is skipped if its waiting keys, lanes and cancelled jobs add up to more than
+/// `MAX_RECOUNTED_ITEMS`.
 const MAX_RECOUNTED_CONSUMERS: usize = 16;
 const MAX_RECOUNTED_ITEMS: usize = 1_024;
 
 impl Consumers {
-    /// Tells a topic's consumers that records were deleted: those at `offsets`, and all below the topic's first offset.
-    /// NATS consumers stop waiting for acknowledgements of these records. Returns the last delivery of each message
-    /// that a NATS consumer was waiting for. If the budget `work` is too small, changes no consumer and returns `None`.
+    /// Makes a topic's NATS consumers stop waiting for acknowledgements of deleted records: those at `offsets`, and all
+    /// below the topic's first offset.
+    ///
+    /// Returns the last delivery of each message that a consumer was waiting for. If the budget `work` is too small,
+    /// changes nothing and returns `None`.
     pub(crate) fn forget_deleted_records(
         &mut self,
         name: &Arc<str>,
@@ -81,7 +85,7 @@ impl Consumers {
         Some(grants)
     }
 
-    /// Makes the NATS consumers forget a deleted message at once. This is the rule of log format 2.
+    /// Makes the NATS consumers forget a deleted message at once, as log format 2 requires.
     pub(crate) fn forget_message(&mut self, stream: &Arc<str>, offset: u64, env: Env<'_>) {
         for key in self.consumers_with_unacked(stream).cloned().collect::<Vec<_>>() {
             self.edit(&key, env, |consumer, context| {
@@ -101,10 +105,10 @@ impl Consumers {
         busy.filter(is_behind).map(|key| key.topic.clone()).collect()
     }
 
-    /// Tells the groups of a topic which of their pending records below the offset `end` are deleted.
+    /// Tells a topic's groups which of their pending records have been deleted. Checks only the offsets below `end`.
     ///
-    /// The work can span several calls. `next` (a group's name) and `offset` say where to start. If the budget `work`
-    /// runs out, sets them to where it stopped, and returns false.
+    /// Returns false if the budget `work` runs out. `next` (a group's name) and `offset` then tell the next call where
+    /// to continue.
     pub(crate) fn mark_deleted_jobs_lost(
         &mut self,
         name: &Arc<str>,
@@ -150,10 +154,10 @@ impl Consumers {
         true
     }
 
-    /// Cancels the jobs that match a purge and were redriven from dead letters.
+    /// Cancels the jobs that were sent back from the dead letters (redriven), if they match the purge.
     ///
-    /// The work can span several calls. `next` (a consumer) and the offset [`Purge::next`] say where to start. If the
-    /// budget `work` runs out, sets them to where it stopped, and returns false.
+    /// Returns false if the budget `work` runs out. `next` (a consumer) and the offset [`Purge::next`] then tell the
+    /// next call where to continue.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -207,11 +211,11 @@ impl Consumers {
         true
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` matches the purged
-    /// subjects, and the consumers also skip past the purged messages.
+    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, pass the purged subjects as
+    /// `purged`: the consumers then also skip past the purged messages.
     ///
-    /// The work can span several calls. `next` (a consumer's name) and `offset` say where to start. If the budget
-    /// `work` runs out, sets them to where it stopped, and returns false.
+    /// Returns false if the budget `work` runs out. `next` (a consumer's name) and `offset` then tell the next call
+    /// where to continue.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,
@@ -270,8 +274,8 @@ impl Consumers {
 impl Consumers {
     /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work.
     ///
-    /// When a request deletes records, call this twice. The call before the deletion counts earlier deletions as lost.
-    /// The call after it can then count the request's own records as cancelled.
+    /// Call this both before and after a request deletes records. The first call counts all earlier deletions as lost,
+    /// so that the second counts only the request's own deletions as cancelled.
     pub(crate) fn update_deletion_counts(&mut self, name: &Arc<str>, topics: &Topics) {
         self.update_deletion_counts_if(name, topics, |seen, sums| seen != sums);
     }

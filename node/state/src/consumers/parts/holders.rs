@@ -1,9 +1,9 @@
-//! Tracks who holds a group's delivered records, and until when. A *holder* is a group member or a one-off pull. It is
-//! *silent* from a timeout until its next answer.
+//! Tracks who holds a group's delivered records, and until when. A *holder* is a group member, or a one-off request for
+//! records (a pull). When one of its records times out, it counts as *silent* until it answers again.
 //!
-//! A record must not time out just because it is waiting in a worker's buffer. So a record never times out before the
-//! records that its holder received earlier. This rule has two benefits: an answer can extend all later deadlines with
-//! one write, and a holder's oldest record is always the next to time out.
+//! A record never times out before the records that its holder received earlier, because it might only be waiting in
+//! the worker's buffer. As a result, a holder's oldest record is always the next to time out, and one write can extend
+//! all later deadlines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,8 +32,8 @@ pub const MAX_MEMBERS: usize = 1_024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub token: u64,
-    /// For a member, the node that it is connected to. `None` for a pull. A pull receives records only once, and is
-    /// removed when it holds none.
+    /// The node that this group member is connected to. `None` for a pull, which is a one-off request for records. A
+    /// pull is removed once it holds no records.
     pub node: Option<Arc<str>>,
     pub(crate) address: Option<Arc<str>>,
     /// The details that a queue's worker has reported, such as its name and version. Stored from log format 5 on.
@@ -51,14 +51,13 @@ pub struct Holder {
     /// Whether the holder is running an isolated job: a job that has crashed workers and must run alone. While this is
     /// set, the holder receives no other job.
     pub(crate) is_alone: bool,
-    /// When the first delivery to this member or pull timed out since its last answer. While this is set, it counts as
-    /// *silent*.
+    /// When this worker became *silent*: the time of its first timeout since it last answered. `None` if it is not
+    /// silent.
     pub(crate) silent_since_ms: Option<u64>,
     /// The number of the most recent delivery that timed out at this member.
     pub(crate) last_timed_out: u64,
-    /// Keeps a member from being told about records that were lost before it joined. Each range of records that was
-    /// deleted before its delivery gets a number. This is the last such number (`SkippedRanges::last_number`) at the
-    /// time of joining.
+    /// Keeps a member from being told about records that were lost before it joined. Losses are numbered, and this was
+    /// the newest number (`SkippedRanges::last_number`) when the member joined.
     pub skips_before: u64,
     /// The records that the holder currently holds, by delivery number.
     pub(crate) held: BTreeMap<u64, HeldJob>,
@@ -80,16 +79,18 @@ pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// `silent` lists the members that have not answered since one of their records timed out. `ready` lists the
-    /// remaining members that can take more records, and `ready_room` is how many they can take in total.
+    /// The members that have not answered since one of their records timed out.
+    ///
+    /// Below, `ready` lists the other members that can take more records. `ready_room` is how many records those can
+    /// take in total.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
     /// `(next deadline, number)` for each member or pull that holds records.
     deadlines: BTreeSet<(u64, u64)>,
     last_number: u64,
-    /// The number of the member or pull that received the last record. The member with the next higher number is served
-    /// next.
+    /// Identifies the worker (a group member or a one-off pull) that received the last record. Workers take turns in
+    /// the order of these numbers.
     last_served: u64,
 }
 
@@ -137,7 +138,8 @@ impl Holder {
         self.silent_since_ms.is_some()
     }
 
-    /// Returns a join request with the member's current limits. Sending that request after a drain resumes the member.
+    /// Returns a request to join the group with the member's current limits. If the member later stops taking jobs
+    /// (drains), sending this request resumes it.
     pub fn join_request(&self) -> Joiner {
         Joiner {
             token: self.token,
@@ -148,13 +150,12 @@ impl Holder {
         }
     }
 
-    /// Returns `(number of this holder's deliveries that have ended, delivery number of its most recent timeout)`.
+    /// Returns how many of this worker's deliveries have ended, and the number of the delivery that timed out last.
     pub fn ended_delivery_stats(&self) -> (u64, u64) {
         (self.received - self.held.len() as u64, self.last_timed_out)
     }
 
-    /// Returns whether this member or pull is still allowed to receive jobs, and has answered since its last timeout,
-    /// if any.
+    /// Returns whether this worker is still allowed to receive jobs, and has not gone silent after a timeout.
     pub fn is_responsive(&self) -> bool {
         !self.is_silent() && self.remaining > 0
     }
@@ -192,8 +193,8 @@ impl Holder {
         })
     }
 
-    /// Returns `(whether this is a silent member, how many more records it can take)`. A member is *silent* from a
-    /// timeout until its next answer. The second value is 0 for a silent member and for a one-off pull.
+    /// Returns whether this is a group member that has not answered since a timeout, and how many more records it can
+    /// take. Returns `(true, 0)` for such a member, and `(false, 0)` for a one-off pull.
     fn silence_and_capacity(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
@@ -253,7 +254,7 @@ impl Holders {
         numbers.map(|number| (*number, &self.by_number[number]))
     }
 
-    /// Updates the fields `silent`, `ready` and `ready_room` after a member or a pull has changed. The two pairs are
+    /// Updates the fields `silent`, `ready` and `ready_room` after the worker `number` has changed. The two tuples are
     /// its [`Holder::silence_and_capacity`] before and after the change.
     fn update_readiness(
         &mut self,
@@ -350,8 +351,8 @@ impl Holders {
 
     /// Updates the state of the worker that holds `job`. Call this before `transition` is applied.
     ///
-    /// If the transition is the worker's answer, this job and the jobs that the worker received after it get their
-    /// deadlines extended to `renewed_ms`.
+    /// An answer from the worker extends deadlines to `renewed_ms`: those of this job, and of all jobs that the worker
+    /// received after it.
     pub(crate) fn record_transition(
         &mut self,
         transition: Transition<'_>,
@@ -384,8 +385,8 @@ impl Holders {
         self.last_served = job.holder;
     }
 
-    /// Stops delivering jobs to a member. Unless `for_good` is set, the member still gets a replacement for each job
-    /// that was assigned to it but never sent.
+    /// Stops delivering jobs to a member. There is one exception, unless `for_good` is set: if a job was assigned to
+    /// the member but never sent, the member gets another one in its place.
     pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
         self.edit(number, |member| {
             member.remaining = 0;
@@ -410,9 +411,8 @@ impl Holders {
         }
     }
 
-    /// Takes a record away from the member or pull that holds it, and returns the record's own deadline. The next
-    /// record that it holds gets at least this deadline, because a record must not time out before one that was
-    /// received earlier.
+    /// Takes a record away from the worker that holds it, and returns the record's own deadline. The worker's next
+    /// record gets at least the same deadline, because no record may time out before an earlier one.
     pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
         let (mut due_ms, mut has_ended) = (0, false);
         self.edit(number, |holder| {
@@ -486,7 +486,7 @@ impl Holders {
         }
     }
 
-    /// Returns whether the indexes match the stored members and one-off pulls, and no pull is still stored without a
+    /// Returns whether the indexes match the stored members and one-off pulls, and every stored pull still holds a
     /// record.
     pub(crate) fn is_consistent(&self) -> bool {
         let mut rebuilt = Self {

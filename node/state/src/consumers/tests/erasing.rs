@@ -29,8 +29,8 @@ fn texts_in_snapshot<'a>(case: &GroupFixture, texts: &[&'a str]) -> Vec<&'a str>
 fn an_erasure_removes_the_errors_and_keys_of_deleted_jobs() {
     const TEXTS: [&str; 7] = ["①", "②", "③", "④", "error 1", "error 3", "error 5"];
     for (format, kept) in [(3, &TEXTS[..]), (4, &["②", "③", "④", "error 5"])] {
-        // The erasure below must keep the key ②, because a worker still has its job, and the key ③, because a later job
-        // uses it too.
+        // The erasure below must keep two keys: ② because a worker still holds its job, and ③ because a later job also
+        // uses it.
         let mut case = case_in_format(format, "①②③①④③");
         for offset in [1, 3, 5] {
             fail(&mut case, offset, format!("error {offset}"));

@@ -52,8 +52,8 @@ impl State {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
-        // Estimate the number of jobs as the larger of two counts: the topic's records, and the stored job states
-        // (`cards`). A job has no stored state if it was enqueued before the queue began to keep them.
+        // Estimate the number of jobs from the topic's records or from the stored job states (`cards`), whichever are
+        // more. The states alone miss the jobs that were enqueued before the queue began to store states.
         let records = self.topics.get(queue).map_or(0, Topic::records);
         (
             [end, self.jobs.register(number).next_delayed, end],
@@ -177,8 +177,8 @@ impl State {
         (found, Some(position))
     }
 
-    /// Does one step of a search by unique name. Visits only the few jobs that have this name, newest first. Those that
-    /// wait for the name to become free are stored as delayed jobs, and come before the others.
+    /// Does one step of a search for the jobs with a given unique name. Visits only those few jobs, newest first. Jobs
+    /// that are waiting for the name to become free come first, because they are stored as delayed jobs.
     fn search_unique_name_holders<T>(
         &self,
         number: u64,
@@ -239,8 +239,8 @@ impl State {
     /// message, so a value that is stored only there is assumed to match.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
-            // Compare the name only if the job's stored state (`card`) is sure to contain it. If that state was created
-            // later than the job's message, the headers with the name might not have been read.
+            // Compare the name only if the job's stored state (`card`) is sure to contain it. A state that was created
+            // after the job's message can lack the name, which is in the message's headers.
             let complete =
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))

@@ -89,8 +89,8 @@ fn local_time(at_us: i64) -> DateTime<Local> {
         .with_timezone(&Local)
 }
 
-/// Appends the value of a field. The value is quoted if it is empty, or if it contains spaces and does not start with a
-/// quote or bracket.
+/// Appends the value of a field. Quotes a value that is empty or contains spaces, unless it starts with a quote or a
+/// bracket.
 fn push_value(out: &mut String, value: &str) {
     let bare = !value.is_empty() && !value.contains(' ');
     if bare || value.starts_with(['"', '[', '{', '(']) {

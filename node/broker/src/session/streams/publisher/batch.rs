@@ -53,8 +53,8 @@ pub struct Batch {
     /// The approximate memory use.
     pub(super) bytes: usize,
     pub(super) memory: Option<OwnedSemaphorePermit>,
-    /// One item per request: `(index of the request's record, position of its reply subject, request)`. The position is
-    /// a byte range in `replies`.
+    /// The requests to answer, as `(index of its record, byte range of its reply subject, request)`. The ranges refer to
+    /// `replies`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
     /// `(index of the record, audit line)` for each record that purges messages.

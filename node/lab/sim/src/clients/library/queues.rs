@@ -136,8 +136,8 @@ impl Program {
         }
     }
 
-    /// Processes the queue's jobs in three ways in turn: by pulling, as a group member, and with the library's worker
-    /// loop. Drops each worker while it is still running jobs.
+    /// Processes the queue's jobs, cycling through three methods: pulling, joining the group, and the library's worker
+    /// loop. Each worker is dropped while it is still running jobs.
     async fn serve_queue(self: Arc<Self>, topic: &str, name: &str) {
         until(|| self.oracle().has_queue_group(topic, name)).await;
         let group = self.client.group(topic, name);
@@ -163,8 +163,8 @@ impl Program {
                         continue;
                     }
                     if self.dice.permille(100) {
-                        // Stop the member but keep working on the job, as when a gateway shuts down while its worker
-                        // keeps running.
+                        // Stop the group member but keep working on the job. This simulates a gateway that shuts down
+                        // while its worker keeps running.
                         let handle = member.handle();
                         tokio::select! {
                             biased;
@@ -431,8 +431,8 @@ impl Program {
 
     /// Resumes all paused lanes, so that every job can end.
     ///
-    /// Before log format 5, also removes the lanes and `max_running`, because a job that ran on a lost node can count
-    /// towards that limit for ever. From format 5 on they stay, to test that they block no job.
+    /// Before log format 5, also turns off the settings `lanes` and `max_running`, because a job that ran on a lost
+    /// node can count as running for ever. In later formats the settings stay on, to test that they block no job.
     async fn unpause_lanes(&self, group: &Group) {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();
@@ -511,8 +511,8 @@ impl Program {
                     .await;
             }
             19 if name == QUEUE_GROUP => self.declare(topic).await,
-            // Change the order only in log format 5 or later. In older formats, the change withdraws running jobs from
-            // their workers.
+            // Change the group's delivery order only from log format 5 on. In older formats, this would take running
+            // jobs away from their workers.
             19 | 21 if name == AUDIT_GROUP && self.oracle().log_format() >= 5 => {
                 let mut changes = GroupChanges::default();
                 changes.order = Some(dice.pick(&[Order::Key, Order::None]));

@@ -52,8 +52,8 @@ pub(super) struct StepOracle {
     /// In the order of the log, so a parent comes before its children.
     jobs: Vec<Job>,
     joins: Vec<Join>,
-    /// Maps `(queue, job's serial number)` to the job's position in `jobs`. A delayed job is listed under two numbers:
-    /// its original one, and the one derived from the offset that it got when it became due.
+    /// Maps `(queue, job's serial number)` to the job's position in `jobs`. A delayed job gets a second serial number
+    /// when it becomes due, and is listed under both.
     places: BTreeMap<(&'static str, u64), usize>,
     /// The record ids of the purges and deletions applied so far, so that a repeated request is applied only once.
     changes: BTreeSet<String>,
@@ -84,8 +84,8 @@ struct Job {
     priority: i8,
     offset: Option<u64>,
     life: JobLifecycle,
-    /// `changed_at` is the number of the batch (log entry with records) that last changed `life`. `retried_at` is the
-    /// number of the batch that last retried the job while it was dead.
+    /// When `life` last changed, as the number of a batch (a log entry with records). `retried_at` below is when the
+    /// job was last retried while dead.
     changed_at: u64,
     retried_at: u64,
     /// Whether the job is affected by a purge, or by the deletion of its queue.
@@ -112,8 +112,8 @@ struct Job {
     values: BTreeMap<String, (String, u64)>,
     waits: BTreeMap<String, Wait>,
     signals: BTreeMap<String, String>,
-    /// Both fields hold indexes into [`StepOracle::joins`], the list of all waits for child jobs. `joins` has this
-    /// job's own waits, by name. `child_of` is the wait in which this job is a child.
+    /// This job's waits for child jobs, by name. `child_of` below is the wait in which its own parent waits for this
+    /// job. Both hold indexes into [`StepOracle::joins`].
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
     /// The job's most recent wait for child jobs. `None` if the job has stored a step's value since then.
@@ -122,8 +122,8 @@ struct Job {
     sleeps_in: Option<String>,
     /// The offsets at which the job's step values and signals are stored in the cluster's internal topic.
     notes: Vec<u64>,
-    /// Each of these three fields holds the batch in which a change became due, so that the audit can detect a late
-    /// change.
+    /// These three fields let the audit detect changes that come too late. Each holds the number of the batch (log
+    /// entry with records) since which a change has been due:
     ///
     /// - `wakes_since`: the job should wake.
     /// - `orphan_since`: the job should be cancelled, because an ancestor has ended.
@@ -162,17 +162,17 @@ struct Join {
     is_listed: bool,
     /// The state of each child job at the moment when the parent stopped waiting for them and continued.
     ends: Option<Vec<JobLifecycle>>,
-    /// Earlier values of `ends` and `children`. They are saved whenever the parent job is retried and waits for its
-    /// children again. The key is the number of the parent's last delivery before that retry.
+    /// The values that `ends` and `children` had before each retry that made the parent job wait for its children
+    /// again. The key is the number of the parent's last delivery before the retry.
     former: BTreeMap<u64, (Vec<JobLifecycle>, Vec<usize>)>,
     /// The batch that last reopened this wait for child jobs.
     reopened_at: u64,
     /// Whether the child jobs that have no result must be enqueued anew the next time the parent waits for them.
     renews: bool,
-    /// Whether a new job has inherited this wait for child jobs: the original parent ended, and was then enqueued
-    /// again. The children's results might have been deleted in between.
+    /// Whether the parent job ended and was enqueued again, so that the new job took over this wait for child jobs. The
+    /// children's results might have been deleted in between.
     is_inherited: bool,
-    /// Set when the parent job is retried, until its child jobs have been renewed for that retry.
+    /// Set when the parent job is retried. Cleared once its child jobs have been enqueued again for that retry.
     due_retry: Option<Retry>,
     /// The log format in which this wait for child jobs began.
     format: u32,
@@ -197,8 +197,8 @@ impl Job {
         }
     }
 
-    /// This job is a child job that ended as `life`. Returns whether its parent's list of children may show it with
-    /// `status`.
+    /// Returns whether the parent's list of children is allowed to show `status` for this child job, which ended as
+    /// `life`.
     fn may_show(&self, life: JobLifecycle, status: JobStatus) -> bool {
         match (life, status) {
             (JobLifecycle::Done, JobStatus::Done)
@@ -362,8 +362,8 @@ impl StepOracle {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
-                    // With `Sweeps::Usual`, this same log entry deletes the results of done jobs. When deletion runs in
-                    // tiny steps, a later entry deletes them, so do not mark them as deleted yet.
+                    // Only with `Sweeps::Usual` does this log entry itself delete the results of done jobs. Otherwise
+                    // the deletion runs in tiny steps, and a later entry deletes them.
                     job.lacks_result |=
                         job.life == JobLifecycle::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
@@ -407,15 +407,15 @@ impl StepOracle {
         (!join.is_detached && join.ends.is_none()).then(|| &self.jobs[join.parent])
     }
 
-    /// Returns whether the job is allowed to disappear from its group without a request for this specific job: because
-    /// of a purge, its time to live, a replacement, or the end of an ancestor.
+    /// Returns whether the job is allowed to leave its group although no request names it. The possible causes are a
+    /// purge, its time to live, a replacement, and the end of an ancestor.
     fn may_leave_group(&self, job: &Job) -> bool {
         let mut above = std::iter::successors(self.parent_of(job), |job| self.parent_of(job));
         job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
-    /// Like [`Self::may_leave_group`], but also true if an ancestor of the job may leave its group. Use it in the
-    /// middle of a log entry, because the model learns that an ancestor has left only at the next audit.
+    /// Returns whether [`Self::may_leave_group`] is true for the job or for any of its ancestors. Use this while a log
+    /// entry is being applied: the model learns only after the entry that an ancestor has left.
     fn may_have_left_group(&self, job: &Job) -> bool {
         std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_leave_group(job))
     }

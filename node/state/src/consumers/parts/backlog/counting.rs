@@ -7,19 +7,19 @@ use crate::{
     table::Subset,
 };
 
-/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `recount_lanes`
-/// runs.
+/// Waiting jobs are counted exactly only up to this many lanes. With more lanes, a deleted job still counts as waiting
+/// until `recount_lanes` runs.
 const MOST_COUNTED_LANES: usize = 8_192;
 /// Maximum number of records to inspect when counting a lane's waiting jobs. Beyond it, the count is approximate and
 /// can include deleted jobs.
 ///
-/// Records need inspecting only if some of them might not be waiting jobs: with a filter, or after the setting `lanes`
-/// was lowered.
+/// Usually every record is a waiting job, so none is inspected. The exceptions are a consumer with a filter, and one
+/// whose `lanes` setting was lowered.
 pub(super) const MAX_INSPECTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
-    /// Returns `(is a waiting job, key)` for the stored record at `offset`. `offset` must be within the range that the
-    /// record's lane has yet to deliver.
+    /// Returns whether the stored record at `offset` is a waiting job, and also returns its key. `offset` must be in
+    /// the range that its lane has not delivered yet.
     pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: RecordSource<'a>) -> (bool, Option<&'a str>) {
         let row = source.topic.table().and_then(|table| table.get(offset));
         let (key, size) = self
@@ -136,8 +136,8 @@ impl Backlog {
         })
     }
 
-    /// Returns `(count, lowest offset)` of the jobs that wait in a lane or must be assigned to a lane again. Cancelled
-    /// jobs are included.
+    /// Returns the number of waiting jobs and their lowest offset. Includes cancelled jobs, and jobs that still have to
+    /// be reassigned to a lane.
     pub(super) fn waiting_in_lanes(&self, source: RecordSource<'_>) -> (u64, Option<u64>) {
         let Some(lanes) = &self.lanes else {
             return (0, None);

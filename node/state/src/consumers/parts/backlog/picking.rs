@@ -19,7 +19,8 @@ use crate::{
     table::Subset,
 };
 
-/// If a lane has too many retrying jobs to start a new job, it is checked again after this time.
+/// How long to wait before checking a lane again, when it cannot start new jobs because too many of its jobs are
+/// retrying.
 const RETRY_LIMIT_RECHECK_MS: u64 = 1_000;
 /// How many extra records to visit when predicting a lane's next jobs. The margin is needed because some records may be
 /// locked, cancelled or filtered out.
@@ -137,9 +138,8 @@ impl Backlog {
         self.lanes().get(id).may_start_job()
     }
 
-    /// Reserves a lane for an isolated job (one that must run alone on a worker), or ends the reservation if `reserves`
-    /// is false. The isolated job has to wait for an idle member. Without the reservation, other jobs could use up the
-    /// lane's limits during that wait.
+    /// Reserves a lane for a job that must run alone on a worker, or ends the reservation if `reserves` is false. This
+    /// keeps other jobs from using up the lane's limits while that job waits for an idle worker.
     pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
         let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
             return;
@@ -151,8 +151,8 @@ impl Backlog {
 
     /// Returns whether `lane` must not start new jobs because too many of its jobs are retrying.
     ///
-    /// This applies only once the consumer has reached its limit of retrying jobs. It then blocks each lane that has at
-    /// least the average number of them. Lanes without retrying jobs are left out of the average.
+    /// No lane is blocked until the consumer as a whole reaches its limit of retrying jobs. Then a lane is blocked if
+    /// it has at least the average number of retrying jobs. The average covers only the lanes that have any.
     pub(super) fn is_blocked_by_retries(&self, lane: &Lane, room: LaneCapacity) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
@@ -219,8 +219,9 @@ impl Backlog {
         self.lanes_mut().advance_lane_turn(id);
     }
 
-    /// Returns the offset of the oldest undelivered job in lane `id` that can start. Considers only priorities in
-    /// `tier`, and offsets below `before`. A job that has waited for its key is treated as having priority 0.
+    /// Returns the offset of the oldest undelivered job in lane `id` that can start. Considers only the priorities
+    /// listed in `tier`, and offsets below `before`. A job that was held up by another job with the same key counts as
+    /// priority 0.
     fn oldest_startable_job(
         &mut self,
         id: LaneId,
@@ -239,8 +240,8 @@ impl Backlog {
             oldest = self.next_backlog_job(id, priority, end, steps, source).or(oldest);
         }
         if of_key.is_some() && self.has_priorities() {
-            // Check the unlocked keys again, because the loop above may just have found an older record with an
-            // unlocked key.
+            // Look again at the jobs whose key has become free, because the loop above might just have found an older
+            // one.
             oldest = oldest.min(self.oldest_unlocked_job(id, steps, source));
         }
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
@@ -248,8 +249,8 @@ impl Backlog {
 
     /// Returns the offset of the overflow lane's next job, or `None` if `id` is not the overflow lane.
     ///
-    /// Once the number of lanes is at its limit, a job that needs a new lane cannot get one. Assigning jobs to lanes
-    /// stops at that job, and the overflow lane delivers it.
+    /// The overflow lane delivers a job that needs a new lane when no more lanes can be created. Later jobs are not
+    /// assigned to lanes until that job is out of the way.
     fn next_overflow_job(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
@@ -259,7 +260,8 @@ impl Backlog {
         lanes.get(id).has_rest.then(|| lanes.sorted_to(self.next))
     }
 
-    /// Returns the offset of the oldest job in lane `id` that has waited for its key, and whose key is now unlocked.
+    /// Returns the offset of the oldest job in lane `id` that was held up by another job with the same key, and is now
+    /// free to start.
     pub(super) fn oldest_unlocked_job(
         &mut self,
         id: LaneId,
@@ -411,8 +413,8 @@ impl Backlog {
 
     /// Predicts what [`Self::pick_next_job`] would return, without changing the state.
     ///
-    /// Sets `plan.must_apply` if the lanes are too out of date for a prediction. The caller must then commit a request,
-    /// which updates the lanes, and plan again.
+    /// Sets `plan.must_apply` if the lanes are too out of date for a prediction. The caller must then update them by
+    /// committing a request, and try again.
     pub(crate) fn predict_picks(
         &self,
         plan: &mut DeliveryPlan,

@@ -28,8 +28,8 @@ pub struct AttemptTotals {
     /// The number of attempts that ended with the job going to sleep.
     pub slept: u64,
     pub failed: u64,
-    /// The number of first attempts that failed. The next field, `timed_out`, counts the timeouts of first and later
-    /// attempts.
+    /// The number of first attempts that failed. `timed_out` below counts all attempts that timed out, not only first
+    /// ones.
     pub first_failed: u64,
     pub timed_out: u64,
     /// The number of attempts whose duration was measured. `timed_ms` is their total duration.
@@ -60,7 +60,8 @@ struct Readings {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Meter(Option<Box<Readings>>);
 
-/// Always equal: the contents depend on when the node started, and must not make two states differ.
+/// Any two meters compare as equal. A meter's counts depend on when the node started, so they must not make the states
+/// of two nodes differ.
 impl PartialEq for Meter {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -142,8 +143,8 @@ impl Meter {
 
     /// Drops the oldest remembered attempts, and stops timing jobs that are no longer pending.
     ///
-    /// Each of the cluster's `consumers` keeps an equal share of `CLUSTER_RUN_BUDGET` attempts, but at most
-    /// `MOST_RUNS`.
+    /// `consumers` is the number of consumers in the cluster. They share `CLUSTER_RUN_BUDGET` attempts equally, and
+    /// none keeps more than `MOST_RUNS`.
     pub(crate) fn trim(&mut self, pending: &PagedMap<u64, PendingJob>, consumers: usize) {
         /// The number of deliveries between two checks for timed jobs that are no longer pending. The check is rare,
         /// because it costs a lookup for each timed job.
@@ -164,8 +165,8 @@ impl Meter {
         }
     }
 
-    /// Returns `(totals, newest start)`, or `None` before the first delivery. `newest start` describes the most recent
-    /// first attempt of any job, as `(offset, cluster time)`.
+    /// Returns the totals, and the `(offset, cluster time)` of the job that most recently began its first attempt.
+    /// Returns `None` before the first delivery.
     pub(crate) fn read(&self) -> Option<(AttemptTotals, Option<(u64, u64)>)> {
         self.0.as_deref().map(|of| (of.attempts, of.newest_start))
     }

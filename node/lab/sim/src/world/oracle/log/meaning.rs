@@ -151,8 +151,8 @@ impl Inner {
             {
                 continue;
             }
-            // Keep two kinds of records out of this model. Queue records are checked separately. Notes (the jobs'
-            // hidden records) must never be visible to readers. Both kinds still use up Lamport times.
+            // This model leaves out the records of queues, which are checked separately. It also leaves out the jobs'
+            // hidden records (`note`), which readers must never see. Both kinds still use up Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::is_task_record(&records[0])
                 || steps::is_flow_record(&records[0])
@@ -228,8 +228,8 @@ impl Inner {
                     record.topic
                 ));
             }
-            // This record is in the log a second time. The nodes skip the copy if they remember its id, or know that
-            // the id has expired. Otherwise they store it twice. That is a failure if the client chose the id.
+            // This record is in the log a second time. The nodes store it twice, unless they remember its id or know
+            // that the id has expired. Storing it twice is a failure if the client chose the id.
             let is_known = self.window.result(&record.topic, &record.id).is_some()
                 || self.window.is_too_old(&record.topic, &record.id);
             if record.client_id && !is_known {

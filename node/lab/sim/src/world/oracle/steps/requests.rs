@@ -1,6 +1,5 @@
-//! Checks the outcomes of a job's step requests: storing a value, waiting for a signal, starting child jobs, and
-//! sending a signal. Works out the answer that each request must get, and compares it with the outcome in the reference
-//! state.
+//! Checks the answers to a job's step requests, which store a value, wait for a signal, start child jobs or send a
+//! signal. Works out the answer that each request must get, and compares it with the actual one in the reference state.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, Stepped},
@@ -34,8 +33,8 @@ fn start_of(piece: Piece) -> usize {
 }
 
 impl Job {
-    /// Converts the outcome of a step request to an `Answer`. If the step stored a value, adds the value's offset to
-    /// `notes`. Returns `None` if the request was refused for a bad receipt or for one of the messages that it carried.
+    /// Converts the outcome of a step request to an `Answer`, and adds the offset of any stored value to `notes`.
+    /// Returns `None` if the request was refused because its receipt or one of its messages was bad.
     fn take_answer(&mut self, outcome: PublishOutcome) -> Option<Answer> {
         match outcome {
             PublishOutcome::Published { offset, .. } => {

@@ -19,8 +19,8 @@ pub(super) enum Retry {
     /// The job was waiting for its next attempt. The oracle does not know whether the last attempt failed or timed out,
     /// so it does not insist that the retry restarts any child jobs.
     InBackoff,
-    /// The job has failed because of child jobs that an earlier retry has already restarted. Without `is_sure`, the
-    /// oracle only knows that the earlier retry may have done so.
+    /// The job failed because of its child jobs, and an earlier retry has already restarted them. If `is_sure` is
+    /// false, that restart is only possible, not certain.
     Continued {
         is_sure: bool,
     },
@@ -45,8 +45,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks that a retry makes a job wait again for the right children. Only two of its waits (joins) may be
-    /// reopened: the one that the job's error names, and the latest one if it has dead children.
+    /// Checks that a retried job waits again for the right children. A retry can reopen only two of the job's waits for
+    /// children: the one named in the job's error, and the latest one if it has dead children.
     pub(super) fn reopen_joins(
         &mut self,
         world: &World,
@@ -64,8 +64,8 @@ impl StepOracle {
             let (mut may, mut must) = (is_blamed, false);
             for (end, child) in join.ends.iter().flatten().zip(&join.children) {
                 let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
-                // A retry may reopen the job's latest join (a wait for child jobs). Also allow any join that was
-                // reopened before: by ending a second time, it may have become the latest one in the reference state.
+                // A retry is allowed to reopen the job's latest wait for child jobs. Also allow a wait that was
+                // reopened before: it has ended a second time, so the reference state might now count it as the latest.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
                 must |= is_last && *end == JobLifecycle::Dead && !child.is_purged;
             }
@@ -95,11 +95,11 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks whether the child job `at` was rightly stored again as a new job (`is_renewed`), now that its parent has
-    /// listed it a second time.
+    /// Checks a child job `at` that its parent has listed a second time. `is_renewed` says whether the child was
+    /// enqueued again as a new job.
     ///
-    /// If the parent's wait `join` renews children, the child must be stored again if it was cancelled, is gone or
-    /// lacks its result. Storing any other child twice is an error.
+    /// That must happen if the child was cancelled, is gone or lacks its result, provided that the parent's wait
+    /// (`join`) has `renews` set. It must not happen to any other child.
     pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
         let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
         let must = child.lacks_result || matches!(child.life, JobLifecycle::Cancelled | JobLifecycle::Gone);
@@ -115,8 +115,8 @@ impl StepOracle {
         }
     }
 
-    /// Replaces the child `old` with the job `new`. `new` inherits the steps, unless they were deleted with the old job's
-    /// data.
+    /// Replaces the child job `old` with `new`. The new job inherits the old job's steps, unless they have been
+    /// deleted.
     pub(super) fn renew(&mut self, world: &World, [old, new]: [usize; 2], state: &State) {
         world.count(Count::ChildRenewed);
         let [former, job] = self
