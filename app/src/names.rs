@@ -122,8 +122,8 @@ fn notes(loaded: Loaded<Figures>) -> String {
     texts::caveat(loaded.error.get(), stale, is_empty, is_empty && full)
 }
 
-/// Scrolls to `#names` once the figures are drawn. The router looks for the link's target too early, before the figures
-/// have arrived.
+/// Scrolls to `#names` once the statistics are drawn. The router cannot do this, because it looks for that element
+/// before the statistics have arrived.
 fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     let (is_drawn, hash) = (memo(move || !keys.read().is_empty()), use_location().hash);
     Effect::new(move |_| {
@@ -133,9 +133,8 @@ fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     });
 }
 
-/// Keeps the section in view for `frames` animation frames. A list above the section can load late and push the section
-/// down. So this function scrolls to the section again if its position differs from `top`, its position in the previous
-/// frame.
+/// Keeps the section in view for `frames` animation frames, because a list above it can load late and push it down.
+/// Scrolls again whenever the section has moved. `top` is its position in the previous frame.
 fn keep_in_view(top: Option<i32>, frames: u32) {
     request_animation_frame(move || {
         if let Some(section) = document().get_element_by_id("names").filter(|_| frames > 0) {

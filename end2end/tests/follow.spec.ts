@@ -66,8 +66,8 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
       return leader;
     })
     .finally(() => process.kill(pid, 'SIGCONT'));
-  // Request the term after the frozen leader's term. The new leader can have a later term, if a split vote left this
-  // one without a winner.
+  // Request the term that follows the frozen leader's term. That is not always the new leader's term, because a split
+  // vote can leave a term without a winner.
   await expect.poll(() => rendered(`term=${frozen.term + 1}&step=2`)).toMatch(new RegExp(`<h2>n\\d hears nothing from ${frozen.id}`));
   const steps = page.getByRole('navigation', { name: 'Steps' });
   if (second.term === frozen.term + 1) {

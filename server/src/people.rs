@@ -22,7 +22,8 @@ use wiber_protocol::{
 pub(crate) use self::presence::SocketIdentity;
 use self::presence::{HEARTBEAT_INTERVAL, NoticeKind, Presence};
 
-/// News and presence changes are batched for this long, so a busy gateway handles at most 50 batches of each per second.
+/// Changes to conversations and to presence are batched for this long. So a busy gateway handles at most 50 batches of
+/// each kind per second.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of presence frames that are sent per round. This limits presence traffic to 6 MB a second. Further
 /// changes wait for the next round.
@@ -131,8 +132,8 @@ impl People {
         }
     }
 
-    /// Admits the user unless the token predates the user's last removal. `iat_s` is when the token was issued. From
-    /// this call on, the gateway is told of every conversation change and removal.
+    /// Admits the user, unless the user was removed after the token was issued at `iat_s`. From this call on, the
+    /// gateway is told of every change to a conversation and every removal of a user.
     pub(crate) async fn admit(&self, user: &str, iat_s: Option<i64>) -> Result<Admission, NotAdmitted> {
         let mut follows = self.shared.follows_news.subscribe();
         if timeout(START_TIMEOUT, follows.wait_for(|follows| *follows))

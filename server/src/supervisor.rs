@@ -263,9 +263,8 @@ impl Supervisor {
 
     fn adopt_by_locks(&self) {
         for (index, slot) in self.slots() {
-            // Skip a node while an action on it is running. A newly spawned process can lock its lock file before the
-            // start action has assigned the process to the node. The process would then be mistaken for a process of an
-            // earlier gateway, and adopted.
+            // Skip a node while an action on it is running. During a start, the new process can take its lock file
+            // before it is assigned to the node. It would then look like a process that an earlier gateway left behind.
             if let Ok(_no_action) = slot.action.try_lock() {
                 self.adopt_by_lock(index);
                 self.check_frozen(index);

@@ -84,9 +84,8 @@ fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> Rw
         StoredValue::new(0),
     );
     Effect::new(move |_| {
-        // Read `is_marking` before any early return, so that this effect runs again when a mark-as-read request ends.
-        // The request may fail even though its messages already count as read. Only the rerun then clears the error
-        // from the page.
+        // Read `is_marking` before any early return, so that this effect reruns when a mark-as-read request ends. The
+        // rerun clears the error of a request that failed although its messages already count as read.
         let (seen, is_busy) = (seat.seen.get(), is_marking.get());
         if seen <= read.get() {
             marked.set_value(0);

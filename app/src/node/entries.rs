@@ -14,8 +14,8 @@ use crate::{
     pages,
 };
 
-/// Builds a page of log entries from the tail in a node's status. While the node is unreachable, this tail is the only
-/// known part of its log.
+/// Builds a page from the newest log entries, as listed in a node's status. While the node is unreachable, nothing else
+/// is known of its log.
 pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
     let listed = status.tail.first().map_or(0, |mark| mark.index)..=status.last_log_index;
     let shown = around(index.unwrap_or(u64::MAX), listed, PAGE_ENTRIES);

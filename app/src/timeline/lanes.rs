@@ -23,8 +23,8 @@ pub struct Lane {
     pub alive: bool,
     /// Whether the node runs without taking part in the cluster: it is not a member, or it is out of service.
     pub is_outside: bool,
-    /// Whether the gateway has dropped some of the node's events. If so, a missing receive does not prove that a
-    /// message was lost.
+    /// Whether the gateway has dropped some of the node's events. If so, a message without a receive event was not
+    /// necessarily lost.
     pub is_thinned: bool,
 }
 

@@ -25,8 +25,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the command prints what it is waiting for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// How many checks in one `REPORT_PERIOD` may still find an old log file on a node that has finished erasing. If more
-/// checks find one, the command restarts the erasure. A few are tolerated, because deleting a file takes a moment.
+/// A node can still have an old log file just after it has finished erasing, because deleting a file takes a moment. If
+/// more than this many checks in one `REPORT_PERIOD` find such a file, the command restarts the erasure.
 const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]

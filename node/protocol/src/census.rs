@@ -26,8 +26,8 @@ pub struct Census {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     Open,
-    /// No cluster has been named by more than half of the addresses. But the cluster with the most votes reaches a
-    /// majority if its members that have not answered are counted too.
+    /// No cluster has a majority of the addresses yet. But the cluster with the most votes would have one if its silent
+    /// members answered too.
     Likely,
     Decided,
 }
@@ -47,7 +47,7 @@ pub struct Doubt(String);
 
 /// The support for one cluster.
 struct Candidate<'a> {
-    /// The first address that voted for the cluster. `line` is the answer from that address.
+    /// The first node that voted for the cluster. Its answer is in `line`.
     voter: &'a NodeSpec,
     line: &'a NodesLine,
     answers: usize,
@@ -208,8 +208,8 @@ impl Census {
         let mut members = line.nodes.iter();
         let (member, voter) = members.find_map(|member| Some((member, self.voter_with_address(member)?)))?;
         let has_names = member.id == voter.id;
-        // Ignore a member whose id the client does not know, because it could have replaced one of the client's nodes.
-        // Ids can be compared only if the client uses the nodes' real ids (`has_names`).
+        // Ignore a member with an unknown id, because it could be the replacement for one of the client's nodes. This
+        // test works only if the client knows the nodes by their real ids (`has_names`).
         let is_new_name =
             |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
         (line.nodes.iter()).find(|member| self.voter_with_address(member).is_none() && !is_new_name(member))

@@ -113,10 +113,11 @@ pub struct TraceEvent {
     /// A description of the event for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// The topic of a publish or deliver event. For a subscription to a pattern, the pattern.
+    /// The topic of a publish or deliver event. For a subscription to a pattern, this holds the pattern instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// The offset of the last record of a deliver event. A record has no offset yet at its publish event.
+    /// In a deliver event, the offset of the last delivered record. A publish event has none, because its record has no
+    /// offset yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
     /// The index of the first log entry that the event concerns. `log_index` is the last one.

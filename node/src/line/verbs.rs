@@ -21,8 +21,8 @@ pub(super) enum Request<'a> {
     ReadBefore(ReadCommand<'a>, u64),
     /// A `SUBSCRIBE` with options that [`Command`] cannot represent. The flag is true if `--deletions` is set.
     Subscribe(KeySubscribeCommand<'a>, bool),
-    /// A command that writes a job, or the error from parsing it. The error stays in this variant so that the caller
-    /// knows the kind of command, which decides whether the connection can continue.
+    /// A command that writes a job, or the error from parsing it. The error is kept here because the kind of command
+    /// decides whether the connection can continue after it.
     JobWrite(Result<JobWrite<'a>, PublishError>),
     Job(Box<JobRequest>),
     Jobs(Box<JobsCommand>),

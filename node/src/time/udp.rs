@@ -67,9 +67,8 @@ impl UdpProbes {
         })
     }
 
-    /// Returns the sockets to receive on, after opening one for each new address of the host. The addresses are checked
-    /// at most once per `ADDRESS_CHECK_INTERVAL`. New sockets are used from the next round of probes on, when `receive`
-    /// is called again.
+    /// Returns the sockets to receive on. First opens a socket for each new address of the host, but looks for new
+    /// addresses at most once per `ADDRESS_CHECK_INTERVAL`. A new socket is first read in the next round of probes.
     fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
         let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
         if followed.is_none_or(|at| at.elapsed() >= ADDRESS_CHECK_INTERVAL) {
@@ -210,7 +209,7 @@ mod arrival {
     }
 
     impl ArrivalTracker {
-        /// Returns the age of a datagram at the time `now`. The age may be too small, but it is never too large.
+        /// Returns a lower bound for the age of a datagram at the time `now`.
         pub(super) fn age_ns(&mut self, arrived_wall_ns: Option<i64>, now: &Now) -> i64 {
             let moved_ns = now.wall_ahead_ns() - std::mem::replace(&mut self.ahead_ns, now.wall_ahead_ns());
             let moved_ns = moved_ns.saturating_abs();

@@ -1,8 +1,7 @@
 //! A sorted map for up to millions of items, stored in densely filled pages. A clone of the map shares the pages, and a
 //! page is copied only when it changes.
 //!
-//! Cheap clones matter because every changed consumer is cloned whenever the state closes an index segment in order to
-//! save it.
+//! Clones must be cheap, because saving an index segment clones every consumer that has changed.
 
 use std::{
     cmp::Ordering,
@@ -22,7 +21,7 @@ fn max_page_items() -> usize {
 
 /// A lookup key for a map with keys of type `K`: either a `K`, or a borrowed form of `K`.
 pub(crate) trait SearchKey<K> {
-    /// Compares the map's key `own` with the sought key `self`. `Less` means that `own` sorts first.
+    /// Returns how the map's key `own` compares to the sought key `self`. `Less` means that `own` sorts first.
     fn seen_from(&self, own: &K) -> Ordering;
 }
 
@@ -38,8 +37,8 @@ type Page<K, V> = Arc<VecDeque<(K, V)>>;
 pub(crate) struct PagedMap<K, V> {
     /// The pages, each as `(separator key, page)`.
     ///
-    /// A separator lies between two pages: every key in the earlier pages is less, and no key in its own page is. The
-    /// first page's separator does not follow this rule.
+    /// A page's separator is greater than all keys in earlier pages, and at most the page's own smallest key. The first
+    /// page's separator can be any key.
     ///
     /// A page can be empty only if it is the only page.
     pages: VecDeque<(K, Page<K, V>)>,

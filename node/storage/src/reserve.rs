@@ -68,9 +68,8 @@ impl Writer {
 
     /// Like [`Self::reserve_disk_space`], but checks for free space only occasionally while the disk is full.
     ///
-    /// A node briefly releases its reservation when it moves the reservation to a new segment. Nodes that share a disk
-    /// write at the same moments. So if they checked on every write, one node could grab the space that another node
-    /// has just released.
+    /// This protects other nodes on the same disk. A node briefly releases its reserved space when it starts a new
+    /// segment. The nodes write at the same moments, so a check on every write could grab that space.
     pub(crate) fn reserve_if_due(&mut self) -> Result<(), Failure> {
         let is_due = self.shared.lock().has_disk_space
             || self.must_roll

@@ -109,8 +109,8 @@ impl Segment {
         start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
     }
 
-    /// Returns an upper bound for the file position at which the entries below `end_index` end. It is the closest bound
-    /// that the sparse index offers, or else the segment's end.
+    /// Returns a file position at or after the end of all entries below `end_index`. Uses the nearest such position in
+    /// the sparse index, or else the segment's end.
     pub(crate) fn known_position_after(&self, end_index: u64) -> u64 {
         let after = self
             .sparse_index

@@ -40,8 +40,8 @@ pub struct Writer {
     pub(crate) start: Start,
     pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
-    /// The terms of the entries in the files. The shared state has its own terms. The two can differ, because a
-    /// truncation changes the shared state at once and the files only later.
+    /// The Raft terms of the entries in the files. These can differ from the terms in the shared state, because a
+    /// truncation reaches the files later.
     pub(crate) terms: TermRuns,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
@@ -197,9 +197,9 @@ impl Writer {
             let is_full = self
                 .tail
                 .is_full_for(entry.bytes.len(), self.options.segment_bytes);
-            // If the segment is full, try to start a new segment. If `must_roll` is already set, the last attempt
-            // failed on a full disk, so do not try again here. The writer retries after it has run all waiting
-            // commands. Until then, entries are appended to the full segment.
+            // If the segment is full, try to start a new one, unless the last attempt failed on a full disk
+            // (`must_roll`). In that case, keep appending to the full segment. The writer tries again after it has run
+            // all waiting commands.
             if is_full && !self.must_roll {
                 self.flush_staged()?;
                 self.must_roll = true;

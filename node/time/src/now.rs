@@ -2,8 +2,8 @@
 
 use crate::MS;
 
-/// The tolerance for detecting that somebody has set the wall clock. The clock counts as set if the wall clock and the
-/// monotonic clock drift apart by more than this value plus a tenth of the elapsed time.
+/// The wall clock counts as set by somebody if it drifts from the monotonic clock by more than a tolerance. The
+/// tolerance is this value plus a tenth of the elapsed time.
 const CLOCK_STEP_THRESHOLD_NS: i64 = MS;
 
 /// A reading of both clocks of this machine.

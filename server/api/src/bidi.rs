@@ -28,8 +28,8 @@ fn isolated_line(line: &str) -> String {
                 letter
             }
             '\r' if open > 0 => ' ',
-            // Replace the characters that could break the isolation. Those up to U+2029 end a paragraph, and with it
-            // the surrounding isolate. The others force a direction, or begin or end an isolate.
+            // Replace the characters that could let a text direction leak into the surrounding text. Those up to U+2029
+            // end a paragraph. The others force a direction, or begin or end a Unicode directional isolate.
             '\u{1c}'..='\u{1e}' | '\u{85}' | '\u{2029}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '�',
             _ => letter,
         });

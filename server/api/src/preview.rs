@@ -23,7 +23,7 @@ pub struct SearchPage {
     pub records: Vec<Preview>,
     /// The first offset that was searched. Pass it as `before` to search older records.
     pub from: u64,
-    /// The offset after the last one that was searched. Pass it as `from` to search newer records.
+    /// The offset just past the searched range. Pass it as `from` to search newer records.
     pub before: u64,
     /// All records below this offset are deleted.
     pub log_start_offset: u64,
@@ -41,7 +41,8 @@ pub struct Preview {
     /// The publish time in cluster time, in microseconds since the Unix epoch.
     pub at_us: i64,
     pub key: Option<String>,
-    /// Up to 400 bytes of the body, with `…` where it is cut. Of a binary body, the first bytes in hexadecimal.
+    /// Up to 400 bytes of the body, with `…` where it is cut. For a binary body, this is the first bytes in
+    /// hexadecimal.
     pub text: String,
     /// Up to 400 bytes of the headers, as lines of `name: value`.
     pub headers: String,

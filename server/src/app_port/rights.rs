@@ -1,6 +1,6 @@
-//! What a user's tokens allow on a channel. Everything else is denied.
+//! Decides what a user's tokens allow on a channel. Everything else is denied.
 //!
-//! Only the cluster knows whether a topic is a queue, so [`super::store`] adds that check.
+//! Whether a topic is a queue is checked in [`super::store`], because only the cluster knows that.
 
 use std::collections::HashMap;
 

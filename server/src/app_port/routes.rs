@@ -85,8 +85,8 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count_refusal(Cause::Connections))?;
-    // Stop applying the HTTP server's limits for unauthenticated connections to this socket. Until it authenticates,
-    // only `eviction` limits it, whatever its address.
+    // Exempt this socket from the HTTP server's limits on unauthenticated connections. From here until it
+    // authenticates, only `eviction` limits the socket, whichever address it comes from.
     upgraded.0.cancel();
     Ok(answer)
 }

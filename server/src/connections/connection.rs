@@ -34,8 +34,8 @@ const STALL_GRACE: Duration = Duration::from_secs(2);
 const SLOW_READER_STALL_GRACE: Duration = Duration::from_secs(8);
 /// The wait before a reader reconnects to a node grows by one step for every `CONNECTIONS_PER_BACKOFF_STEP` open connections.
 const CONNECTIONS_PER_BACKOFF_STEP: usize = 1_000;
-/// The more clients there are, the longer they are told to wait before reconnecting, up to this many steps. More is not
-/// needed, because any further clients share their subscriptions and so do not reconnect one by one.
+/// The upper limit on the reconnect delay, in steps. The delay grows with the number of clients. It need not grow
+/// beyond this limit, because further clients share their subscriptions and so do not reconnect one by one.
 const MAX_BACKOFF_STEPS: usize = 12;
 
 /// The state of one client's connection. Each request carries it as an extension.
@@ -72,8 +72,8 @@ pub(super) struct Stall {
     pub bytes: usize,
     pub time: Duration,
     pub is_excused: bool,
-    /// Whether the client has not read for so long that it can be disconnected if other clients need the memory or the
-    /// connection.
+    /// Whether the client has stopped reading for a long time. It can then be disconnected if other clients need its
+    /// memory or its connection.
     pub is_long: bool,
 }
 
@@ -134,8 +134,9 @@ impl Connection {
         })
     }
 
-    /// Waits for a permit to read a page of missed records. Takes the connection's own permit first and the shared one
-    /// second. So a client with many subscriptions has only one entry in the shared queue.
+    /// Waits for permission to read a page of missed records. This takes two permits: first the connection's own, then
+    /// one that all connections compete for. In this order, a client with many subscriptions waits only once in the
+    /// shared queue.
     pub(crate) async fn acquire_catch_up_permit(&self) -> impl Send {
         (
             self.catching_up.acquire().await,

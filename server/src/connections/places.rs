@@ -10,11 +10,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
 
-/// Maximum number of waiting clients of one costly kind (see `Waiting`). A kind is costly if it uses memory or
+/// Maximum number of long-lived clients of each costly kind (see `Waiting`). A kind is costly if it uses memory or
 /// processor time that the gateway's budget does not count.
 const MAX_COSTLY_CLIENTS: usize = 512;
-/// Maximum number of waiting clients per kind, for the kinds that need their own channel to a node. A node allows
-/// 16,384 channels per user.
+/// Maximum number of long-lived clients of each kind that needs its own channel to a node. A node allows 16,384
+/// channels per user.
 const MAX_CLIENTS_WITH_CHANNELS: usize = 12_000;
 
 /// What a client waits for.

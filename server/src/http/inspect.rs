@@ -32,7 +32,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct EntriesQuery {
-    /// The index of the entry in the middle. By default, the newest entries are returned.
+    /// Returns the entries around this index. By default, the newest entries are returned.
     index: Option<u64>,
 }
 

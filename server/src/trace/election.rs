@@ -59,8 +59,8 @@ impl TraceExcerpt {
             .collect()
     }
 
-    /// Returns the election of `term`. If `term` is `None`, returns the newest election, but skips terms with only
-    /// failed pre-votes if `has_leader` is true.
+    /// Returns the election of `term`, or the newest election if `term` is `None`. If `has_leader` is true, a term with
+    /// only failed pre-votes does not count as the newest election.
     pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
         let events = self.events();
         let [voted, known] = self.election_times();

@@ -107,8 +107,8 @@ pub(super) async fn open(
         .accept(upgrade, Waiting::Socket, frames)
 }
 
-/// Converts the items to this socket's frames. When the cluster or the topic was replaced, first sends a `disconnected`
-/// frame, because released clients detect the replacement only from that frame.
+/// Converts the items to this socket's frames. If the cluster or the topic was replaced, first sends a `disconnected`
+/// frame: the published client versions have no other way to detect a replacement.
 fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = Utf8Bytes> {
     stream! {
         let (mut expected, mut own_cluster, mut gap) = (0, None, None::<Gap>);

@@ -80,8 +80,8 @@ pub fn window_start_x(axis: &Axis) -> i64 {
     axis.lo - origin(axis)
 }
 
-/// Returns one SVG path for each state in [`EntryState::ALL`]. The paths also include the bars just before the window,
-/// so that these bars can slide out of view when the window moves.
+/// Returns one SVG path for each state in [`EntryState::ALL`]. The paths include the bars just before the visible
+/// range, so that these bars can slide out of view when the range moves.
 pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
     let mut paths = <[String; 6]>::default();
     let origin = origin(axis);

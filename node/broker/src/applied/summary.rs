@@ -27,8 +27,8 @@ pub(crate) struct ConsumerStats {
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
     pub rows: Vec<ConsumerStats>,
-    /// The statistics (`ConsumerStats::line`) of the consumers in `rows`, sorted with the largest lag first. If `has_all_groups`
-    /// is set, the list also covers the groups without a filter.
+    /// The `GroupLine` of each consumer in `rows`, largest lag first. If `has_all_groups` is set, also includes the
+    /// groups that have no filter.
     pub most_lagging: Vec<GroupLine>,
     pub has_all_groups: bool,
 }

@@ -46,9 +46,8 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                // For a group with sleeping jobs, always send `progress`, with default values if it is not computed
-                // yet. Otherwise clients would fall back to the group's lag, which wrongly counts sleeping jobs as
-                // waiting.
+                // Always send `progress` for a group with sleeping jobs. Without it, clients would use the group's lag,
+                // which counts sleeping jobs as waiting. Send default values until the real ones are computed.
                 progress: findings.progress(line).or_else(|| {
                     consumer
                         .filter(|of| of.sleeping_count() > 0)
@@ -189,9 +188,8 @@ impl Broker {
             groups,
         };
         for offset in publish_time_offsets(&report) {
-            // If the record at `offset` is deleted, `fetch` returns the next record instead. That record's time is
-            // still useful if a group is about to read `offset`, because it is then the group's oldest unfinished
-            // record. Otherwise report no time.
+            // If the record at `offset` is deleted, `fetch` returns the next record. Use that record's time only if a
+            // group is about to read `offset`: it is then the group's oldest unfinished record.
             let is_position = report
                 .groups
                 .iter()

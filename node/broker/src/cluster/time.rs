@@ -25,8 +25,8 @@ use crate::{
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
-/// The voter sets that each node belongs to: `(this node's sets, [(other member, its sets)])`. During a membership
-/// change there are two sets, the old voters and the new voters.
+/// For this node and for each other member, the sets of voters that it belongs to. A membership change has two sets:
+/// the old voters and the new voters.
 pub(crate) type Voters = (VoterSets, Vec<(Member, VoterSets)>);
 
 /// The parts of the node that the time task uses.

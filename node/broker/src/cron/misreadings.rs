@@ -67,9 +67,11 @@ fn other_dialect_warning(written: &[&str], words: &[&str]) -> Option<String> {
             "? in the {name} matches every {name}; write the {name} that you want, or *"
         ));
     }
-    // Warn if an expression has both weekday numbers and a `?`. The `?` suggests that it comes from Quartz or AWS,
-    // where 1 is Sunday. In Wiber, 1 is Monday. But Spring also uses `?`, and numbers the days like Wiber. So do not
-    // warn if the field contains `0` or is `1-5`, since both suggest Spring.
+    // Warn if an expression has both weekday numbers and a `?`. It then probably comes from Quartz or AWS, where 1 is
+    // Sunday. In Wiber, 1 is Monday.
+    //
+    // Do not warn if the weekday field contains `0` or is `1-5`. That suggests Spring, which also uses `?` but numbers
+    // the days like Wiber.
     let (days, named) = (
         words[WEEKDAY_FIELD],
         aws::weekday_numbers_to_names(words[WEEKDAY_FIELD]),

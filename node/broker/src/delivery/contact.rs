@@ -12,8 +12,8 @@ use tokio::{sync::Notify, time::Instant};
 /// A worker sends `TAKEN` to confirm that it has received a job. Jobs sent within this time after a `TAKEN` also count
 /// as received, without a `TAKEN` of their own.
 const TAKEN_VALIDITY: Duration = Duration::from_millis(5);
-/// Libraries for log format 4 do not send `TAKEN`. They send a `PING` every half second instead. If the time between
-/// two pings is in this range, the worker is classified as `HeartbeatKind::Pings`.
+/// A worker whose pings arrive at intervals in this range is classified as `HeartbeatKind::Pings`. Libraries for log
+/// format 4 send a `PING` every half second, instead of confirming jobs with `TAKEN`.
 const PING_INTERVAL_RANGE: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PING_VALIDITY: Duration = Duration::from_millis(1_500);
 
@@ -54,9 +54,9 @@ impl SignsOfLife {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
-    /// For a worker that sends `PING`, counts an answer to a job as a sign of life. Answers arrive on other
-    /// connections, so this function infers them from the member's counters in `ended`. If a delivery has ended since
-    /// the last call and no delivery has timed out, the worker must have answered.
+    /// Counts an answer to a job as a sign of life, if the worker is one that sends `PING`. Answers arrive on other
+    /// connections, so they are inferred from the counters in `ended`: if a delivery has ended since the last call and
+    /// none has timed out, the worker has answered.
     fn detect_job_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
         if self.heartbeat_kind == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
@@ -95,9 +95,9 @@ impl WorkerContact {
         signs.record_sign_of_life(now);
     }
 
-    /// Checks whether the member has answered jobs since the last check. Call it when the member has no jobs left.
-    /// Otherwise its last answer would be noticed only when the next job is sent, and be mistaken for a fresh sign of
-    /// life.
+    /// Checks whether the member has answered jobs since the last check. Call this when the member has no jobs left.
+    /// Without this call, its last answer would be noticed only when the next job is sent, and would look like a fresh
+    /// sign of life.
     pub(super) fn record_idle(&self, ended: EndedDeliveries, now: Instant) {
         self.signs.lock().detect_job_answers(ended, now);
     }
@@ -121,9 +121,8 @@ impl WorkerContact {
         }
     }
 
-    /// Returns the number of the last delivery that has reached the worker. The caller can safely return later
-    /// deliveries to the group. `None` means that all deliveries must stay with the worker. `oldest` is the delivery
-    /// number of the member's oldest job.
+    /// Returns the number of the last delivery that has reached the worker, so that the caller can take back all later
+    /// ones. Returns `None` if none may be taken back. `oldest` is the delivery number of the worker's oldest job.
     pub(super) fn last_received_delivery(
         &self,
         oldest: u64,

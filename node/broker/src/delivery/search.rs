@@ -122,9 +122,8 @@ impl Replica {
         }))
     }
 
-    /// Finds the sequence number of the job `id` among the jobs that were enqueued before the queue began to keep state
-    /// for each job. The ids of these older jobs exist only in the log, so they are read from there and cached in
-    /// `older_ids`.
+    /// Finds the sequence number of the old job `id`. A job is old if it was enqueued before the queue began to store
+    /// state for each job. The ids of old jobs are read from the log, and cached in `older_ids`.
     async fn find_older_job_serial(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

@@ -113,12 +113,11 @@ pub(crate) fn open(
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
-        // Repeat the last *cut* (the deletion of the log's oldest entries), in case the node stopped in the middle of
-        // it.
+        // Delete the log's oldest entries again, in case the node stopped halfway through the last deletion.
         //
-        // A cut normally waits until `cut_entry`, the log entry that ordered it, is on disk. Skip that wait if the
-        // snapshot that replaces the deleted entries is already on disk. The snapshot could have come from another
-        // node, and then this node's log might not contain `cut_entry` at all.
+        // A deletion normally waits until the log entry that ordered it (`cut_entry`) is on disk. Skip that wait if a
+        // snapshot on disk already replaces the deleted entries. If that snapshot came from another node, this node's
+        // log might not contain `cut_entry` at all.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.push_job_front(IndexFileJob::Cut {
             at,
@@ -134,9 +133,9 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Restores the state from the snapshot `cut`, which replaces the deleted start of the log, and from the index
-    /// segments after it, up to the first gap. Deletes all other segment files. Adds a message to `dropped` for each
-    /// one that is damaged or reaches beyond the log's end.
+    /// Restores the state from the snapshot `cut`, and then from the index segments that follow it without a gap.
+    /// Deletes all other segment files. For each file that was damaged or reached beyond the log's end, adds a message
+    /// to `dropped`.
     fn restore(&self, cut: Snapshot, dropped: &mut Vec<String>) -> io::Result<State> {
         let Snapshot {
             checkpoint,

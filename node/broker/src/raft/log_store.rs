@@ -49,9 +49,8 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-/// `entries_stream` yields only the last entries of the requested range, at most this many. That is enough for the
-/// engine, which needs only the last entry and the entries that a proposer is waiting for. The state machine reads the
-/// earlier entries directly from the log.
+/// `entries_stream` yields at most this many entries, from the end of the requested range. The engine needs only the
+/// last entry and those that a proposer is waiting for. The state machine reads the others directly from the log.
 pub(super) const MAX_STREAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -75,12 +74,10 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostEntriesBound,
-    /// From this log index on, chunks count as temporary disk use. A *chunk* is a log entry of still-needed records
-    /// that were copied from older entries.
+    /// From this log index on, the copies that cleaning writes count as temporary disk use. This node also stores their
+    /// originals, so deleting the old entries will free as much space again.
     ///
-    /// For such a chunk, this node also stores the original records, so deleting the old entries will free space. The
-    /// originals of earlier chunks lie before this node's snapshot. It does not store them, so there is nothing to
-    /// free.
+    /// Earlier copies do not count. Their originals lie before this node's snapshot, so the node does not store them.
     own_copies_from: RwLock<u64>,
 }
 
@@ -180,8 +177,8 @@ impl LogStore {
         *committed = applied.map(convert::to_engine_log_id).max(*committed);
     }
 
-    /// Call this after the state was restored, to set `own_copies_from`. `cut_entry` comes from the restored state: it
-    /// is the index of the latest entry that ordered the deletion of the log's oldest entries.
+    /// Sets `own_copies_from` to `cut_entry`, the index of the latest entry that ordered a trim of the log's start.
+    /// Call this once the state is restored, with the value from that state.
     pub(crate) fn set_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }

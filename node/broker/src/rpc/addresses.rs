@@ -35,9 +35,11 @@ pub(crate) struct Addresses {
     hinted: Mutex<Option<Member>>,
     /// The addresses announced by nodes that are not known to be members yet.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
-    /// Whether this node runs at the address that the Raft membership lists for it. If not, this node might belong to a
-    /// copy of a cluster. It then ignores the addresses in the membership, which would lead to the original cluster. To
-    /// be safe, the flag is false until [`Self::check_own_address`] has compared the addresses.
+    /// Whether this node runs at the address that the Raft membership lists for it. False until
+    /// [`Self::check_own_address`] has checked that.
+    ///
+    /// While false, the node ignores the addresses in the membership. It might belong to a copy of a cluster, and those
+    /// addresses would lead to the original.
     is_at_home: AtomicBool,
     /// Whether connection attempts also try the addresses in `waiting`, although those nodes are not known to be
     /// members.

@@ -100,7 +100,8 @@ impl Session {
         }
     }
 
-    /// Returns the client address of the leader, if that is another node. Like the list of nodes, it needs no right.
+    /// Returns the client address of the leader, if another node leads. Any user may ask for it, as for the list of
+    /// nodes.
     pub fn other_leader(&self) -> Option<String> {
         let replica = self.broker.replica.get()?;
         let Leader::Other { member, .. } = replica.leader() else {

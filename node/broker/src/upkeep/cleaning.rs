@@ -36,12 +36,11 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, cleaning pauses after each chunk of records that it copies, for this many times as long as
-/// the copying took. Copying a chunk delays a few publishes. With the pause, far fewer than 1% of all publishes are
-/// delayed, so the p99 latency is not affected.
+/// While clients publish, cleaning pauses after it copies a chunk of records. The pause is the copying time multiplied
+/// by this factor. Copying then delays far fewer than 1% of all publishes, so the p99 latency is not affected.
 const PAUSE_PER_WORK: u32 = 256;
-/// During an erasure or on a nearly full disk, cleaning runs at this urgency level or higher. Each level divides
-/// `PAUSE_PER_WORK` by four, so at this level a pause is only as long as the work before it.
+/// The minimum urgency of cleaning while deleted data is being erased or a disk is nearly full. Each level of urgency
+/// divides `PAUSE_PER_WORK` by four, so at this level a pause is only as long as the work before it.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -68,9 +67,10 @@ struct SurveyInputs {
     expired: Option<u64>,
     unerased: Option<u64>,
     pressure: CleaningPressure,
-    /// The size of the deleted records still on disk. It is in coarse units, so that a small change does not trigger a
-    /// new scan for space to free. The unit is an eighth of a segment, or `min_cleaning_gain_bytes` while a disk is
-    /// nearly full.
+    /// The size of the deleted records still on disk, in coarse units. This way, a small change does not trigger a new
+    /// scan for space to free.
+    ///
+    /// One unit is an eighth of a segment. While a disk is nearly full, it is `min_cleaning_gain_bytes`.
     dead: u64,
     /// The size of the newest index segment, which is still growing, in the same unit as `dead`. Set only while queues
     /// wait for disk space.
@@ -220,8 +220,8 @@ async fn await_fitting_plan(
 
 /// Returns the size of the entries that are deleted from the log but still occupy its oldest file.
 ///
-/// Before log format 4, returns 0. Older formats do not trim the log at file boundaries, so the next trim might not
-/// free this space.
+/// Returns 0 before log format 4. Those formats do not trim the log at file boundaries, so the next trim might not free
+/// this space.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -242,9 +242,8 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    // If a queue is waiting for disk space (`is_starved`), end the segment even if the estimated `gain` is small. In
-    // that case the estimate is too low, because it ignores records without a body, and those are most of what workers
-    // write.
+    // If a queue is waiting for disk space (`is_starved`), end the segment even if `gain` is small. `gain` is then an
+    // underestimate: it ignores records without a body, and workers mostly write such records.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
         || (pressure.is_high && is_worth_emergency_cleaning(replica, pressure, gain));
@@ -253,9 +252,8 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // Log format 3 has no `Seal` entry, so end the index segment with `Erase`. `Erase` also makes cleaning copy all
-        // live records, but that costs nothing extra. The log can be deleted only from its start, so freeing the newest
-        // segment needs those copies anyway.
+        // Log format 3 has no `Seal` entry, so end the index segment with `Erase`. This also makes cleaning copy all
+        // live records. Those copies are needed anyway: the newest segment can be freed only after all older ones.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };

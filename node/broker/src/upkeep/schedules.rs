@@ -32,11 +32,11 @@ use crate::{
 
 /// The leader looks at the schedules at least this often. It also pauses this long after a failure.
 const PERIOD: Duration = Duration::from_millis(100);
-/// The limits of one commit: the number of runs, and the total size of their messages.
+/// The maximum number of schedule runs in one commit, and the maximum total size of their messages.
 const RUNS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// A backward jump of the clock by more than this counts as a correction, and all schedules are planned anew, as in
-/// Debian's cron. After a smaller jump, cron schedules keep their next run, so that no run happens twice.
+/// If the clock jumps back by more than this, all schedules are planned anew, as in Debian's cron. After a smaller
+/// jump, cron schedules keep their next run, so that no run happens twice.
 const CLOCK_CORRECTION_MS: i64 = 3 * 3_600_000;
 /// A backward jump of the clock by less than this never makes the leader recompute a schedule's next run. The clocks of
 /// two synchronised nodes can differ by this much.
@@ -89,9 +89,10 @@ fn due_action(known: &ScheduleState, now_ms: i64) -> Result<ScheduleAction, Cron
     }
 }
 
-/// Returns whether cluster time has jumped back so far that the schedule's next run must be recomputed. A cron schedule
-/// ignores a jump of up to `CLOCK_CORRECTION_MS`, because recomputing could repeat a run. An interval schedule is not tied to
-/// times of day, so it is recomputed as soon as the jump exceeds about one interval.
+/// Returns whether cluster time has jumped back so far that the schedule's next run must be recomputed.
+///
+/// For a cron schedule, the jump must exceed `CLOCK_CORRECTION_MS`, because recomputing could repeat a run. For an
+/// interval schedule, which is not tied to times of day, a jump of about one interval is enough.
 fn has_clock_jumped_back(known: &ScheduleState, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
         Times::EveryMs(ms) => ms.cast_signed().clamp(MIN_CLOCK_JUMP_MS, CLOCK_CORRECTION_MS),
@@ -168,9 +169,8 @@ fn plan_for_local_zone_rules(known: &ScheduleState) -> Option<Plan> {
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
 }
 
-/// Recomputes each schedule's next run with this node's time zone database, and moves the run if the time differs. The
-/// times can differ because another node planned the run with its own database: an earlier leader, or the node that
-/// received the schedule.
+/// Corrects each schedule's next run to match this node's time zone database. The run may have been planned with a
+/// different database, by an earlier leader or by the node that received the schedule.
 async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     let zoned: Vec<_> = (replica.state.read().schedules.iter())
         .filter(|(_, known)| has_zone(known))

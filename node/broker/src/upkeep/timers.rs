@@ -37,8 +37,8 @@ use crate::{
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The minimum and maximum interval between ticks. The interval is 1% of the time until the next timer is due, clamped
-/// to these bounds.
+/// The minimum and maximum interval between ticks (empty log entries that advance the replicated clock). Within these
+/// bounds, the interval is 1% of the time until the next timer is due.
 const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
 /// The maximum number of due delayed records in one log entry. Records timed by the replicated clock and records timed
@@ -214,8 +214,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         .by_due_time((DueTime::ClockMs(0), Origin::default()))
         .next()
     {
-        // On a full disk, a record that is already due is waiting for space, not for time. So write no entry that only
-        // advances the clock for it.
+        // On a full disk, a record that is already due is waiting for space, not for time. So it is no reason to write
+        // an entry that only advances the clock.
         Some((DueTime::ClockMs(ms), ..)) if is_full => purpose::purpose_of_releases(&state)
             .and(Some(ms))
             .filter(|ms| *ms > state.clock_ms),
@@ -228,8 +228,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.next_wake_ms(),
         state.consumers.upcoming_retry_ms(state.clock_ms),
     ];
-    // On a full disk, only job queues can make progress, because workers' answers are refused for all other groups. So
-    // ignore the groups' deadlines unless some queue has open jobs.
+    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Other groups cannot make progress
+    // then, because their workers' answers are refused.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -252,9 +252,8 @@ fn due_records_that_fit(replica: &Replica, clock_ms: u64, cluster_us: Option<i64
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Limit the log entry to half of `min_cleaning_step_bytes`. Cleaning cannot split an entry, so an entry must
-        // fit into the smallest cleaning step. If the first due record alone exceeds the limit, return only that
-        // record.
+        // Limit the log entry to half of the smallest cleaning step, because cleaning cannot split an entry. If the
+        // first due record alone exceeds that limit, return only this record.
         let (mut all, small) = (
             due(max_bytes),
             due(max_bytes.min(space.min_cleaning_step_bytes() / 2)),
@@ -293,9 +292,8 @@ pub(crate) fn due_records(
     let mut by_clock = between(DueTime::ClockMs(0), DueTime::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(DueTime::ClusterUs(i64::MIN), DueTime::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Share the entry between the records that are due by the replicated clock and those due by cluster time. Each list
-    // stops once it has added half of `BATCH_BYTES` or more. After a very large message from the first list, the second
-    // list adds nothing.
+    // Take due records from both lists, and limit each list to about half of `BATCH_BYTES`, so that they share the log
+    // entry. Exception: a very large message from the first list leaves no room for the second list.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

@@ -156,8 +156,8 @@ fn follow(
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
-        // Pause before trying again to become the backup store's only writer. That rewrites the store's head file,
-        // which may have been written just now, and some servers refuse frequent writes to the same object.
+        // Pause before trying again to become the backup store's only writer. The attempt rewrites the store's head
+        // file, and some servers refuse frequent writes to the same file.
         thread::sleep(ROUND_INTERVAL / 2);
     }
     Ok(())

@@ -12,11 +12,8 @@ use super::{
 };
 use crate::output::warn;
 
-/// A backup consists of a full copy (the base) and files with the later log entries (pieces). A restore must read all
-/// of these pieces.
-///
-/// To limit that work, a new base is taken after this time. It is taken sooner if the pieces together outgrow both the
-/// base and [`MIN_BYTES_FOR_NEW_BASE`].
+/// A new full copy (the *base*) is taken after this time, because a restore must read all incremental files since the
+/// last base. It is taken sooner if those files together are larger than both the base and [`MIN_BYTES_FOR_NEW_BASE`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const MIN_BYTES_FOR_NEW_BASE: u64 = 256 << 20;
 /// The maximum number of failed uploads to remember. A failed upload could still have stored its file, which must then
@@ -29,8 +26,8 @@ pub(super) fn micros(time: Duration) -> i64 {
 
 pub(super) struct Progress {
     pub catalog: Catalog,
-    /// The last log entry that the backup covers, and its checksum. The entry is either stored already, or part of the
-    /// full copy (base) that is being taken. `None` until the first base has begun.
+    /// The last log entry that the backup covers, and its checksum. The entry is either stored already, or part of a
+    /// full copy that is in progress. `None` until the first full copy has begun.
     pub position: Option<(Moment, Option<u32>)>,
     /// From this log index on, the backup has no gap. These entries can be restored once the backup also has a base (a
     /// full copy of the state) that ends at or after this index.
@@ -40,18 +37,18 @@ pub(super) struct Progress {
     /// Set while a lost file forces the backup to take a new full copy (base). Lists the files of the broken bases,
     /// which are deleted once the new one is stored.
     pub mending: Option<Vec<String>>,
-    /// Set while the store cannot be checked. Holds the time that the backup had reached when the checks began to fail.
+    /// Set while checks of the backup store fail. Holds the newest backed-up time as of the first failure.
     unchecked_from_us: Option<i64>,
-    /// Set while a file that the backup needs cannot be read. Holds the time that the backup had reached when the reads
-    /// began to fail.
+    /// Set while a file that the backup needs cannot be read. Holds the newest backed-up time as of the first failed
+    /// read.
     unread_from_us: Option<i64>,
     /// The backup files whose upload or deletion has failed. They could still exist in the store, so they are deleted
     /// when other files of the same age expire.
     doubtful: Vec<ListedPiece>,
 }
 
-/// Deletes the piece `bad_key` and any damaged pieces at the end of the backup. Their entries are then fetched again,
-/// if the cluster still has them. Returns the pieces whose deletion failed.
+/// Deletes the backup file `bad_key`, and any damaged files at the end of the backup. Their log entries are then
+/// fetched again, if the cluster still has them. Returns the files that could not be deleted.
 fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<ListedPiece> {
     let damaged_end = |catalog: &Catalog| {
         let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
@@ -107,8 +104,8 @@ impl Progress {
         if mending.is_none() && range.is_none() && catalog.extent.newest.is_some() {
             warn(&format!("{store} has lost its bases; taking a new base"));
         }
-        // A restore would fail at a damaged piece that could not be deleted. In that case, the backup must continue with a
-        // new base.
+        // If a damaged backup file could not be deleted, a restore would fail at that file. The backup must then start
+        // over with a new full copy.
         let position = range.filter(|_| undeleted.is_empty()).and_then(|range| {
             let last = range.last;
             let checksum = match catalog.pieces.iter().rfind(|piece| piece.end.index == last.index) {
@@ -132,7 +129,8 @@ impl Progress {
         }
     }
 
-    /// Returns the current position, if it can be restored from a base and the pieces after that base.
+    /// Returns the backup's current position, if a full copy and the incremental files after it can restore that
+    /// position.
     pub(super) fn restorable_position(&self) -> Option<Moment> {
         let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
         (base.index >= self.unbroken_from).then_some(at)

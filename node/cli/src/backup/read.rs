@@ -159,13 +159,13 @@ pub(crate) struct Entries<'a, R> {
     /// `ahead` buffers the entries that were read but not returned yet. `last` is the most recently read entry.
     ahead: VecDeque<Entry>,
     last: Option<Entry>,
-    /// Entries without a time can be returned before it is certain that they precede `until`. This is the index of the
-    /// first such entry that is still uncertain.
+    /// The index of the first returned entry that is not yet known to precede `until`. This can happen to entries that
+    /// have no time.
     unconfirmed: Option<u64>,
     has_ended: bool,
 }
 
-/// A base cannot be read. A restore from an earlier base may still work.
+/// The error for a full backup (base) that cannot be read. A restore from an earlier one may still work.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub(crate) struct BadBase(pub anyhow::Error);
@@ -267,8 +267,8 @@ impl<R: Read> Entries<'_, R> {
 
     /// Returns the next entry if its time is known to be at most `us`.
     ///
-    /// Some entries have no time, such as a deletion by retention. They count as early enough if a later entry has a
-    /// time of at most `us`, or if their piece of the backup ends by then.
+    /// Some entries have no time, such as a deletion by retention. Such an entry qualifies if a later entry does, or if
+    /// its backup file ends at or before `us`.
     fn read_until(&mut self, us: i64) -> anyhow::Result<Option<Entry>> {
         let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
         while !is_ready {
@@ -364,9 +364,8 @@ impl Catalog {
             .filter(|base| reaches(self.last_restorable_moment(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // Also try the first full backup (base) that ends at or after the wanted entry. A base contains all entries
-            // that the log still had when the base was taken. If the wanted entry is among them, the restore can stop
-            // in the middle of that base.
+            // Also try the first full backup that ends at or after the wanted entry. It contains the whole log as it
+            // was then. If that includes the wanted entry, the restore can stop partway through this backup.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {

@@ -239,7 +239,7 @@ async fn receive(
                 continue;
             }
             // Return a permission error as a message with an empty subject, instead of failing. The server keeps the
-            // connection open, and `Source` can do without some of its requests.
+            // connection open, and some of the requests that `Source` makes are optional.
             ["-ERR", ..] if line.contains("Permissions Violation") => {
                 return Ok(ReceivedMessage {
                     subject: String::new(),

@@ -144,7 +144,8 @@ pub(super) async fn change(
                 }
                 Answer::Lost(reason) => {
                     request.again = true;
-                    // The node failed during the change, so restart the timeout for the other nodes.
+                    // The node failed during the change. Restart the timeout, so that there is time to try the other
+                    // nodes.
                     (failing_since, holdup) = (Instant::now(), BlockedSince::default());
                     reason
                 }

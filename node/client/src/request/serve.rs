@@ -175,7 +175,7 @@ impl Client {
             Err(error) => return Err(ServeError::Reply(error)),
         }
         match handle.ack(request).await {
-            // After `NotDelivered`, nothing is left to acknowledge: the group was moved back or created again, or
+            // `NotDelivered` means that nothing is left to acknowledge. Either the group was rewound or recreated, or
             // the cluster was replaced.
             Ok(()) | Err(AckError::NotDelivered { .. }) => Ok(()),
             Err(error) => Err(error.into()),

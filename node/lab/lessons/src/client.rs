@@ -103,8 +103,8 @@ impl Client {
         Ok(self.published().find_map(judge))
     }
 
-    /// Describes all calls of the client. If `harm` is given, marks the `OK` answer of the missing or duplicated
-    /// message.
+    /// Describes all calls of the client. If `harm` names a missing or duplicated message, marks the call that got an
+    /// `OK` for that message.
     pub(crate) fn describe_calls(&self, harm: Option<Harm>) -> Vec<ClientRequest> {
         let describe = |call: &Call| ClientRequest {
             request: match call.request {

@@ -189,8 +189,8 @@ impl Restorer<'_> {
                 return Err(format!("an abandoned restore goes on as {standing:?}"));
             }
         }
-        // While the disks are full, expect the deletion on only a majority of the nodes. Just a majority uses its
-        // reserved disk space to store the deletion, so the others might not have applied it yet.
+        // While the disks are full, only a majority of the nodes uses reserved space to store the deletion. So do not
+        // expect the other nodes to have applied it yet.
         let nodes = self.cluster.hosts.len();
         if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;

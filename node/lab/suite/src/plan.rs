@@ -37,7 +37,7 @@ pub(super) enum Row {
     Clocks,
     /// Memory, restarts and publishes with a million topics.
     Topics,
-    /// The same with millions of keyed records, and cleaning after half of them are deleted.
+    /// Like `Topics`, but with millions of keyed records. Also measures cleaning after half of them are deleted.
     Keys,
     /// The memory of a million remembered ids, and of a million delayed messages.
     Delayed,
@@ -174,7 +174,8 @@ pub(super) struct Plan {
     pub(super) kills: usize,
     pub(super) stops: usize,
     pub(super) silences: usize,
-    /// The time to wait after the cluster starts before the suite reads the error bounds of the idle nodes.
+    /// How long the clocks may settle after the cluster starts. The suite then reads the clock error bounds of the idle
+    /// nodes.
     pub(super) clocks_settle: Duration,
     pub(super) clocks_idle: Duration,
     pub(super) clocks_load: Duration,

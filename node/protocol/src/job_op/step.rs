@@ -27,8 +27,8 @@ pub struct StepOp {
     pub name: String,
     pub action: StepAction,
     pub progress: Option<Reported>,
-    /// Fingerprints that stand in for the first children of a [`Piece`]. The cluster has already stored these children,
-    /// so the worker does not send the whole jobs again.
+    /// Fingerprints of the first child jobs of a [`Piece`]. The cluster has already stored these children, so the log
+    /// needs only their fingerprints.
     pub known: Vec<u32>,
     /// If true, the job stays with its worker for now, even if the step would put it to sleep. Applies only to a job
     /// that holds a unique name or a key. Needs log format 6.
@@ -98,7 +98,8 @@ impl From<Reported> for JobProgress {
 pub struct SignalOp {
     pub queue: Arc<str>,
     pub serial: u64,
-    /// The job's id. The serial alone is not enough, because a recreated queue can give the same serial to another job.
+    /// The job's id. `serial` alone does not identify the job, because a recreated queue can give that number to
+    /// another job.
     pub id: String,
     pub name: String,
 }

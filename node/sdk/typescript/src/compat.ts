@@ -40,7 +40,7 @@ export function published(first: string, messages: Message[], ids: string[] = []
 export class Finish {
   #result: Message | undefined;
 
-  /** If the handler's return value cannot be sent, pass the error message as a string in `result`. */
+  /** `result` is the handler's encoded return value, or an error message if that value cannot be sent. */
   constructor(
     private readonly job: Fields,
     result: Encoded | string | undefined,
@@ -69,7 +69,7 @@ export class Finish {
   }
 
   /**
-   * Drops the job's result if it could have caused the refusal `error`. The caller can then try again to mark the
+   * Drops the job's result if `error` could be a refusal of that result. The caller can then try again to mark the
    * job as done. Returns whether the result was dropped.
    */
   dropsResult(error: Error): boolean {

@@ -40,8 +40,8 @@ export class Denied extends Refused {}
 export class Conflict extends Refused {}
 
 /**
- * Thrown in a handler when a call would exceed the limits of the commit that finishes the job or stores the step.
- * The call has added nothing. If the handler does not catch this error, the job is dead at once.
+ * Thrown in a handler when a call would make the next commit too large. That commit finishes the job or stores a
+ * step. The call has no effect. If the handler does not catch this error, the job is dead at once.
  */
 export class TooLarge extends Refused {}
 
@@ -64,15 +64,18 @@ export class JobCancelled extends WiberError {
 }
 
 /**
- * The job was deleted because a limit was reached. In a handler: the job no longer belongs to this worker, and
- * could be running elsewhere.
+ * The job was deleted because a limit was reached. Inside a handler, the error has another meaning: the job no
+ * longer belongs to this worker, and could be running elsewhere.
  */
 export class JobLost extends WiberError {}
 
 /** No result is stored for the job, and none will be: the job is unknown or has already ended. */
 export class ResultMissing extends WiberError {}
 
-/** Waiting for a job timed out, but the job itself continues. In a handler: the job has exceeded `maxRunMs`. */
+/**
+ * Waiting for a job timed out, but the job itself continues. Inside a handler, the error has another meaning: the
+ * job has exceeded `maxRunMs`.
+ */
 export class TimedOut extends WiberError {}
 
 /** Fails this attempt like any error, and sets the delay of the next one. */

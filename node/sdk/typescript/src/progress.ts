@@ -41,8 +41,8 @@ export class Reporter {
   }
 
   /**
-   * Attaches the newest progress report to another command, which saves a commit. `send` receives the report as
-   * command options, or an empty string if there is nothing new to store.
+   * Attaches the newest progress report to another command, so that the report needs no commit of its own. `send`
+   * receives the report as command options, or an empty string if there is nothing new to store.
    */
   async along(send: Send): Promise<string> {
     const sent = this.#newest;

@@ -187,8 +187,8 @@ export function newTask(
   };
   const textOf = (data: unknown) => validating(() => jsonOf(name, schema, data));
   const message = (data: unknown, given?: JobOptions) => queue.message(textOf(data), optionsOf(given));
-  // If the task is called directly without a `job`, create an in-memory job. `data` is the schema's output here, and
-  // need not be JSON. If JSON would change it, the job's data is `null` instead.
+  // A direct call without a `job` gets an in-memory job. That job's data is `null` if JSON would change `data`. This
+  // can happen because `data` is the schema's output, which need not be JSON.
   const call = (data: unknown, job?: Job) =>
     handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
   return Object.assign(Object.defineProperty(call, "name", { value: name }), {

@@ -86,8 +86,8 @@ impl Router {
         self.route(message.subject, message, Sender::Anybody);
     }
 
-    /// Adds the cost of looking up a message's receivers to the work counter, even if there are no receivers. Testing a
-    /// pattern takes as long as copying about 64 bytes.
+    /// Adds the cost of looking up a message's receivers to `work_bytes`, even if none were found. Each pattern test
+    /// counts as 64 bytes, because it takes about as long as copying that many.
     fn count_lookup(&mut self) {
         self.work_bytes += 64 * self.subscribers.lookup_steps();
     }

@@ -94,8 +94,8 @@ pub(crate) enum PendingPlace {
     Parked,
     /// The job is due for redelivery, and waits for the turn of its lane (sub-queue).
     Due,
-    /// The job might still be running, but contact with its worker is lost. Other jobs are waiting for this attempt to
-    /// end, so the consumer must wake up at this job's deadline.
+    /// Contact with the job's worker is lost, but the job might still be running. Other jobs are waiting for it to end,
+    /// so the consumer must wake up at its deadline.
     Watched,
 }
 
@@ -132,8 +132,8 @@ pub(crate) struct RareFields {
     pub key: Option<Arc<str>>,
     /// The last error that a worker has reported.
     pub error: Option<Arc<str>>,
-    /// The offset of the job's copy in the dead-letter topic. Set if the job was requeued from there, or is still
-    /// pending after using up its attempts.
+    /// The offset of the job's copy in the dead-letter topic. Set in two cases: the job was requeued from that topic,
+    /// or it has used up its attempts but is still pending.
     pub copy: Option<u64>,
     pub terms: DeliveryTerms,
 }

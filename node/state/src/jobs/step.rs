@@ -1,5 +1,5 @@
 //! The stored state of a job's steps, signals, progress and parent. A step takes only a few bytes here, because step
-//! values and signal data are stored as separate records, called *notes*.
+//! values and signal data are stored as separate records (called *notes*).
 
 use wiber_protocol::{
     codec::Compact,
@@ -52,14 +52,15 @@ pub(crate) struct ReportedProgress {
     pub clock_ms: u64,
 }
 
-/// Links a child job to its parent's wait for children (`join`), and gives the child's position among those children.
+/// Links a child job to the `join` in which its parent waits for it. Also holds its position among the children of that
+/// `join`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ParentLink {
     pub join: u64,
     pub position: u64,
     /// The child's nesting depth: 1 if its parent is not itself a child.
     pub level: u8,
-    /// Whether the card must be kept, because the parent can still ask for the child's result.
+    /// Whether the child job's stored state must be kept, because the parent can still ask for the child's result.
     pub is_kept: bool,
 }
 

@@ -7,10 +7,10 @@ use super::Streams;
 use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::WorkBudget};
 
 impl Streams {
-    /// Deletes the messages at `offsets`, which the consumer `key` has finished, unless they are still needed.
+    /// Deletes the messages at `offsets` now that the consumer `key` is done with them. Keeps those that are still
+    /// needed.
     ///
-    /// Returns false if the work budget runs out. The remaining messages must then be deleted by a later pass over the
-    /// stream.
+    /// Returns false if it stopped early to limit its work. A later pass over the stream must then delete the rest.
     pub(crate) fn delete_consumed(
         &mut self,
         key: &Key,
@@ -35,8 +35,8 @@ impl Streams {
         true
     }
 
-    /// Deletes the messages that no consumer needs, starting at the offset `next`. Returns false if the budget `work`
-    /// runs out first.
+    /// Deletes the messages that no consumer needs, starting at the offset `next`. Returns false if it stopped early
+    /// because it reached the limit in `work`.
     pub(crate) fn delete_unwanted(
         &mut self,
         name: &Arc<str>,

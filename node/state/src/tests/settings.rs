@@ -191,8 +191,8 @@ fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
     );
 }
 
-/// Log cleaning copies a large record out from among many purged small ones. The whole copy (a chunk) must then count
-/// as data in use. Otherwise cleaning would copy the record again and again.
+/// Log cleaning copies a large record that lay among many small, purged records. The log entry with the copy must count
+/// entirely as data in use. Otherwise cleaning would copy the record again and again.
 #[test]
 fn a_new_chunk_is_wholly_live() {
     let mut state = state_in_format_2(ClusterLimits::default());

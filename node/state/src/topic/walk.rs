@@ -40,8 +40,8 @@ impl Topic {
         whole.into_iter().chain(parts.into_iter().flatten())
     }
 
-    /// Returns the offset of each stored record from `offset` on. A record that is tracked individually comes with its
-    /// row in the topic's table.
+    /// Returns the offset of each stored record from `offset` on, with the record's row in the topic's table if it has
+    /// one.
     pub(crate) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Option<Row<'_>>)> {
         let mut rows = self
             .table()
@@ -86,9 +86,8 @@ impl Topic {
         }
     }
 
-    /// Iterates in sorted order over the keys that begin with the literal prefix of `filter`, starting after the key
-    /// `after`. Yields `(key, versions)`. If the key matches the whole filter, `versions` holds the offsets of the
-    /// key's records. Otherwise `versions` is `None`.
+    /// Yields the keys after `after` that begin with the literal prefix of `filter`, in sorted order. Each key comes
+    /// with the offsets of its records, or with `None` if it does not match the whole filter.
     pub fn keys_matching<'a>(
         &'a self,
         filter: &'a Pattern,

@@ -20,8 +20,9 @@ use crate::{
 };
 
 impl Log {
-    /// Checks the summary of the segment that begins at the index `segment`. If `segment` is `None`, checks the files of the
-    /// vote, the log's start and the commit position. Adds the damaged files to `found` before it calls `done`. May block.
+    /// Checks the summary file of the segment that begins at the index `segment`. With `None`, checks instead the three
+    /// files that store the vote, the log's start and the commit position. Adds the damaged files to `found`, and then
+    /// calls `done`. May block.
     pub fn scrub_small_files(&self, segment: Option<u64>, found: Arc<Mutex<Vec<FileDamage>>>, done: Done) {
         let (disk, dir) = (&*self.inner.disk, &self.inner.dir);
         // Ignore errors here. The writer gets the same error, and treats it as damage.
@@ -83,8 +84,8 @@ impl Writer {
         if summary::read_summary_body(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // Rewrite the summary. It counts as a repair only if the summary should have existed (`lacks_summary` is
-        // false). A failed write is not reported, because the log can be opened without a summary.
+        // Rewrite the summary. Report a repair only if the summary was not already known to be missing. Do not report a
+        // failed write, because the log can be opened without a summary.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

@@ -143,9 +143,9 @@ fn a_log_that_is_emptied_on_a_full_disk_continues_without_reserved_space() {
     assert_eq!(driven.read_all(), entries(100..102, 2, 500));
 }
 
-/// A purge beyond the log's end, as when a snapshot is installed, starts a new segment. Here the disk and the last
-/// segment are both full, so the writer is already waiting to start a segment. It must not create the same segment
-/// twice.
+/// Purging beyond the log's end starts a new segment; this happens when a snapshot is installed. Here the writer is
+/// already waiting to start a segment, because the last segment and the disk are full. It must not create the same
+/// segment twice.
 #[test]
 fn emptying_a_log_also_replaces_a_full_segment() {
     let disk = MemoryDisk::new();

@@ -17,8 +17,8 @@ use crate::cluster::{
     pace::Urgency,
 };
 
-/// The grace period after a frozen or silent node resumes. The node briefly has no cluster time, and its late answers
-/// look like a slow network. So warnings and the loss of cluster time are listed only if they outlast this period.
+/// For this long after a frozen or silent node resumes, its warnings and its loss of cluster time are not listed. Both
+/// are expected then: the node briefly has no cluster time, and its late answers look like a slow network.
 const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 impl ViewBuilder {
@@ -114,8 +114,8 @@ impl ViewBuilder {
         }
     }
 
-    /// Returns the `listed` status (the last one that cluster events were created from) of every connected node except
-    /// `node`.
+    /// Returns the status of every connected node except `node`. For each node, this is the last status that was turned
+    /// into cluster events.
     fn other_live_statuses(&self, node: usize) -> Vec<&NodeStatus> {
         let others = self.nodes.iter().enumerate().filter(|(place, _)| *place != node);
         others
@@ -134,8 +134,8 @@ impl ViewBuilder {
         self.add_step(node, at_ms.saturating_mul(1_000), event_text, None);
     }
 
-    /// Adds an event to the list. `step` is the event's phase within its Raft term, if it has one. Such an event is
-    /// sorted after its causes and before its effects.
+    /// Adds an event to the list. If `step` gives the event's phase within its Raft term, the event is sorted after its
+    /// causes and before its effects.
     pub(super) fn add_step(
         &mut self,
         node: Option<usize>,

@@ -239,8 +239,8 @@ enum Added {
     },
 }
 
-/// Returns whether to restrict a user with `role` to replacing only their own delayed jobs. Always false in older log
-/// formats, because some nodes might not support this option.
+/// Returns whether a user with `role` may replace only their own delayed jobs. Always false in older log formats,
+/// because some nodes might not support this restriction.
 pub(super) fn replaces_only_own(gateway: &GatewayState, role: UserRole) -> bool {
     role < UserRole::Operate && gateway.cluster.log_format() >= Some(FLOWS_FORMAT)
 }

@@ -1,9 +1,7 @@
 //! A socket's membership in a group. When the membership ends, the gateway tells the node which records have reached
-//! the worker.
+//! the worker. The other records, which are still in transit or in the gateway, do not use up a delivery attempt.
 //!
-//! The node can have sent further records that are still in transit or waiting in the gateway. These records are not
-//! charged a delivery attempt. If the socket ends because the gateway shuts down, the worker keeps its jobs and
-//! continues to run them.
+//! If the socket ends because the gateway shuts down, the worker keeps its jobs and continues to run them.
 
 use std::time::Duration;
 

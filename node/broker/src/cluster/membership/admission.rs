@@ -57,9 +57,9 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // Refuse the new node if it would displace a member with the same name. The leader is never displaced. A member
-        // at another address is not displaced while it runs, except for a learner when the new node's Raft id is
-        // already in the membership.
+        // Refuse the new node if it would displace a protected member with the same name. The leader is always
+        // protected. A running voter at another address is protected too. So is a running learner at another address,
+        // unless the new node's Raft id is already in the membership.
         let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

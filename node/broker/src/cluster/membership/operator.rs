@@ -73,8 +73,8 @@ pub(crate) struct CurrentRequest(Arc<Mutex<Weak<OpenChange>>>);
 struct OpenChange {
     requested: RequestedChange,
     since: Instant,
-    /// Whether this change removes a node that an earlier change was still waiting to add. The removal then cancels the
-    /// earlier change, and is valid even if the node is not a member yet.
+    /// Whether this change cancels a pending addition, by removing the node that was to be added. Such a removal is
+    /// valid even if the node is not a member yet.
     cancels_wait: bool,
     /// Set if a later request has cancelled this change. Holds the change that was requested instead.
     replaced_by: Mutex<Option<Change>>,

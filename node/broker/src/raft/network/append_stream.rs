@@ -126,9 +126,9 @@ pub(super) fn send_appends<C: PeerCheck>(
                         // then resends the rest.
                         link.partial_append_error()
                     } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
-                        // End the stream with a timeout, because this slow follower is holding up a purge. The engine
-                        // deletes no entries while it sends them to a follower, so this node's disk could fill up.
-                        // After the timeout, the engine deletes the entries and sends the follower a snapshot instead.
+                        // End the stream with a timeout, so that the engine can trim the log and send this slow
+                        // follower a snapshot instead. The engine deletes no entries while it is sending them, so
+                        // waiting could fill this node's disk.
                         link.timed_out(max_wait)
                     } else {
                         continue;

@@ -41,8 +41,8 @@ pub enum NotStored {
 /// A hidden topic with one record for each key.
 pub(super) struct HiddenTopic {
     pub name: &'static str,
-    /// Sets how many keys the topic may have: the cluster's limit of individually tracked records, divided by this
-    /// number.
+    /// The topic may have at most 1/n of the records that the cluster can track individually, counting one record per
+    /// key. This field is n.
     pub share_of_tracked: u64,
     /// Which key is discarded when the topic has reached its limit of keys.
     pub discard: Discard,

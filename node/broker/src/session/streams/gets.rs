@@ -90,7 +90,7 @@ fn requested_or_max(asked: usize, max: usize) -> usize {
 }
 
 impl Stream<'_> {
-    /// Returns whether the stream answers direct requests for messages, or `None` if it does not exist.
+    /// Returns whether the stream answers direct requests for messages, or `None` if the stream does not exist.
     pub fn allows_direct(&self) -> Option<bool> {
         Some(
             self.session

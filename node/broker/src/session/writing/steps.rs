@@ -22,8 +22,8 @@ use crate::{
 
 /// The default `keep_result` time of a child job.
 ///
-/// Every child needs one: its parent needs the result, and a worker sends a result only if `keep_result` is set. The
-/// result is kept beyond this time for as long as the parent has not ended.
+/// A worker sends a result only if `keep_result` is set, and a parent needs its children's results. So every child gets
+/// such a time. Even after that time, the result is kept until the parent ends.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
 /// A step request that has passed the rights check. The check runs before the step's value and messages arrive.
@@ -104,9 +104,9 @@ impl Writer {
             StepAction::Join(piece) => {
                 // Count the child jobs that are already stored, so that they are not written again.
                 //
-                // Count 0 if this node does not recognise the worker's receipt. The node could be behind, and have
-                // missed a retry of the job that needs all children written again. A count that is too low is safe: it
-                // only makes the log entry larger.
+                // If this node does not recognise the worker's receipt, count 0. The node could be behind, and unaware
+                // of a retry that needs all children written again. Counting too few is safe: it only makes the log
+                // entry larger.
                 let state = replica.state.read();
                 let group = state
                     .consumers
@@ -139,8 +139,8 @@ impl Writer {
 
     /// Adds a step request and its messages to the batch.
     ///
-    /// For a child job that is already stored, only a fingerprint of its message is added. This way, a parent that
-    /// wakes up and runs again does not write its children to the log twice.
+    /// A parent job that wakes up and runs again sends its child jobs again. To avoid writing them to the log twice,
+    /// each child that is already stored is replaced by a fingerprint.
     pub fn add_step(&mut self, step: StepWrite, mut messages: Vec<Message>) {
         let StepWrite {
             mut op,

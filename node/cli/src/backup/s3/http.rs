@@ -55,7 +55,7 @@ impl Http {
         })
     }
 
-    /// Describes the sender of an answer. Without a tunnel, the answer can come from the proxy instead of the server.
+    /// Names the sender of an answer. With plain HTTP through a proxy, that can be either the proxy or the server.
     pub(super) fn responder_name(&self) -> String {
         match (&self.proxy, &self.tls) {
             (Some(proxy), None) => format!("the proxy {} or the server behind it", proxy.address()),

@@ -119,8 +119,8 @@ impl Client {
 
     /// Sends a request that changes jobs.
     ///
-    /// If the answer is lost, most requests are not resent. Only one that cancels or kills a single job is. If the job
-    /// then turns out to be cancelled already, this call counts it as its own doing.
+    /// If the answer is lost, the request is resent only if it cancels or kills a single job. If the job then turns out
+    /// to be cancelled already, this call reports that it has cancelled the job.
     pub(super) async fn change_jobs(
         &self,
         queue: &str,
@@ -159,8 +159,8 @@ impl Client {
     }
 }
 
-/// Extends `error` with the advice to switch to log format 5. Gives no advice if that format would not be enough, as
-/// for a kill, or a filter by `unique`, `lane` or `kind`.
+/// Adds the advice to switch to log format 5 to `error`, unless the request needs an even newer format. That is the
+/// case for a kill, and for a filter by `unique`, `lane` or `kind`.
 fn add_upgrade_advice(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,

@@ -31,8 +31,8 @@ pub enum ReadSelect {
     /// The first page of the topic's table: the newest record of each key, without tombstones. The start position of
     /// the read is ignored; the parser sets it to `From(0)`.
     Table,
-    /// A page after the first of the topic's table (the newest record of each key), including tombstones. The read's
-    /// `start` is `ReadStart::From`.
+    /// A later page of the topic's table (the newest record of each key). Unlike the first page, it includes
+    /// tombstones. The read's `start` is `ReadStart::From`.
     TableFrom,
 }
 

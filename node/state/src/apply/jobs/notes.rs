@@ -69,8 +69,8 @@ impl State {
             self.jobs
                 .cards
                 .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                    // Make `record` the job's result, even if the job already has a result in `results.<queue>`. That
-                    // one can expire early, whereas `record` is kept as long as the job's stored state.
+                    // Make `record` the job's result, even if the job already has one in `results.<queue>`. A result in
+                    // that topic can expire early, whereas `record` is kept as long as the job's stored state.
                     (Some(end), _) if end.state == JobState::Done && end.result_note_offset().is_none() => {
                         end.result = StoredResult::Note(offset);
                     }
@@ -83,10 +83,10 @@ impl State {
         is_used.then(|| self.add_note(record))
     }
 
-    /// Marks a job's result as empty in the job's stored state, so that it is not mistaken for a missing result. Does
-    /// so only if `record`, which holds the result, has no body and no error header.
+    /// If the result in `record` has no body and no error header, marks it as empty in the job's stored state. This
+    /// tells an empty result from a missing one.
     ///
-    /// Call this after the stored state points to `record`, and before [`Self::add_note`] appends it.
+    /// Call this after the stored state points to `record`, and before [`Self::add_note`] appends the record.
     pub(super) fn mark_empty_result(&mut self, number: u64, slot: Slot, record: &Record) {
         let is_empty =
             record.body.is_empty() && record.headers.iter().all(|(name, _)| name != HEADER_RESULT_ERROR);
@@ -108,7 +108,7 @@ impl State {
     /// record's offset in the job's stored state.
     pub(super) fn add_note(&mut self, record: &Record) -> PublishOutcome {
         if self.topics.next_offset(NOTES_TOPIC) == 1 {
-            // Create the hidden topic with `retention: done`. Such a topic indexes every record, so notes can be
+            // Create the hidden topic with `retention: done`. Such a topic indexes every record, so its records can be
             // deleted one by one.
             let mut settings = TopicPolicy::DEFAULT;
             settings.retention = Retention::Done;
@@ -145,8 +145,8 @@ impl State {
                 end.result = result;
             }
         });
-        // Configure the topic explicitly with the default settings, so that the cluster's retention does not delete the
-        // results. That retention skips every topic that has its own settings.
+        // Give the topic its own settings, equal to the defaults. The cluster-wide retention skips topics with their
+        // own settings, so it will not delete the results.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.edit_or_create(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);
@@ -155,7 +155,7 @@ impl State {
         has_room.then(|| self.store_message_or_result(record, true))
     }
 
-    /// Deletes the notes (records with job results, errors and step values) that no job refers to any more.
+    /// Deletes the stored results, errors and step values that no job refers to any more.
     pub(crate) fn delete_unused_notes(&mut self) {
         if !self.jobs.unused_notes.is_empty() {
             let offsets = std::mem::take(&mut self.jobs.unused_notes);

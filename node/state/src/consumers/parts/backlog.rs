@@ -64,24 +64,25 @@ pub(crate) struct Backlog {
     newest_below: u64,
     /// The search for the next new record begins at this offset.
     next: u64,
-    /// Whether a group with a filter is waiting for a matching record. While this is set, the cursor is treated as
-    /// being at the end of the topic. So storing a record that does not match needs no update of this group.
+    /// Whether a group with a filter is waiting for a matching record. If so, its cursor implicitly follows the end of
+    /// the topic, so records that do not match cause no update of the group.
     is_idle: bool,
     /// The offsets of the jobs that were cancelled before their first delivery. An offset can stay in this set for a
     /// while after the consumer has skipped the job.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that started before `order: key` was set, and so run at the same time as other jobs with their key.
+    /// The jobs that started before `order: key` was set. They can run at the same time as other jobs with their key.
     ///
-    /// The key's lock lists them as waiting, although they run. No job gets the lock until all of them have stopped.
+    /// The key's lock lists them as waiting, although they are running. The lock goes to no job until they have all
+    /// stopped.
     out_of_turn: BTreeSet<u64>,
     /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: LaneOverrides,
     skips: SkippedRanges,
-    /// How many jobs the cursor has reached since the last `take_found_count`. After each change to the consumer, the
-    /// ledger adds this number to its total of jobs.
+    /// How many new jobs the read cursor has reached since the last `take_found_count`. After each change to the
+    /// consumer, this number is added to the consumer's total of jobs.
     found: i64,
 }
 
@@ -148,8 +149,8 @@ impl Backlog {
                 .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
     }
 
-    /// Returns the stored offset of the cursor that searches for new records. Unlike [`Self::position`], this offset
-    /// does not advance while the group is idle.
+    /// Returns the stored offset of the read cursor. Unlike [`Self::position`], it does not advance while the group is
+    /// idle.
     pub(crate) fn stored_position(&self) -> u64 {
         self.next
     }
@@ -174,15 +175,15 @@ impl Backlog {
         self.next = self.next.max(offset);
     }
 
-    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the cursor jump forward: the
-    /// cursor must visit every record to find the first job of each key or lane.
+    /// Returns whether the backlog uses key locks or lanes (sub-queues). If so, the read cursor must not skip records,
+    /// or it could miss the first job of a key or lane.
     pub(crate) fn uses_locks_or_lanes(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns the offset that the cursor can jump to, once a node has found no new job below `offset`. The jump stops
-    /// at the first cancelled job. If the consumer uses key locks or lanes, no jump is allowed, and the result is the
-    /// cursor's current offset.
+    /// Returns how far the read cursor can jump, given that there is no new job below `offset`. The jump stops at the
+    /// first cancelled job. With key locks or lanes (sub-queues), the cursor cannot jump, so its current offset is
+    /// returned.
     pub(crate) fn max_skip_offset(&self, offset: u64) -> u64 {
         if self.uses_locks_or_lanes() {
             return self.next;
@@ -207,8 +208,8 @@ impl Backlog {
         }
     }
 
-    /// Prepares the lanes for a restore into a cluster with a different clock. Clears the rate windows, and schedules a
-    /// recount.
+    /// Resets the rate limits of the lanes (sub-queues), and schedules a recount. Needed for a restore, because the new
+    /// cluster has a different clock.
     pub(crate) fn reset_rate_windows(&mut self) {
         if let Some(lanes) = &mut self.lanes {
             lanes.edit_all(|lane| (lane.window, lane.opens_ms) = Default::default());
@@ -261,10 +262,10 @@ impl Backlog {
             && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped and that no lock blocks. Returns
-    /// `None` if there are no such jobs.
+    /// Returns a lower bound for the offsets of the unblocked jobs behind the read cursor, or `None` if there are none.
     ///
-    /// Each of these jobs either waits in a lane, or was skipped because its key was locked at the time.
+    /// The cursor has left such a job behind because the job waits in a lane (sub-queue), or because its key was locked
+    /// then.
     pub(crate) fn first_unblocked_offset(&self) -> Option<u64> {
         self.locks
             .first_ready()

@@ -70,7 +70,7 @@ pub(crate) fn definition_with_changes(
 
 impl Consumer {
     /// Creates a group that starts at `offset`. Call [`Self::init_from_topics`] afterwards to set up its count of ended
-    /// jobs (the ledger).
+    /// jobs.
     pub(crate) fn new_group(
         origin: Origin,
         format_rules: FormatRules,
@@ -92,8 +92,8 @@ impl Consumer {
         group
     }
 
-    /// Initializes the parts of a new consumer that depend on its topics: the existing dead letters, the count of ended
-    /// jobs (the ledger) and the priorities.
+    /// Initializes the parts of a new consumer that depend on existing records: its view of the dead letters, its count
+    /// of ended jobs, and whether it uses priorities.
     pub(crate) fn init_from_topics(&mut self, key: &Key, topics: &Topics) {
         let dead = self
             .format_rules
@@ -179,9 +179,8 @@ impl Consumer {
 
     /// Moves the group to the offset `next`, and forgets its pending jobs.
     ///
-    /// Keeps the pending jobs that were redriven (retried from a dead letter). A dead letter can be redriven only once,
-    /// so they would otherwise never run. Such a job is forgotten only if its original record is still stored at or
-    /// after `next`, because the group will deliver that record again anyway.
+    /// Jobs that were retried from a dead letter are kept, unless the group will read their original record again from
+    /// `next` on. A dead letter can be retried only once, so a forgotten job would never run.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.prune_cancelled(next, source);

@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl Consumer {
-    /// Returns the offset of the dead job that parks the key of the job at `offset`. That can be this job itself.
+    /// Returns the offset of the dead job that keeps the key of the job at `offset` locked. The result can be `offset`
+    /// itself.
     pub(crate) fn parking_job(&self, key: &Key, topics: &Topics, offset: u64) -> Option<u64> {
         let source = self.source(key, topics);
         let own_key: &str = source.record_key(offset, self.dead_letter_offset(offset))?;

@@ -78,8 +78,8 @@ fn each_series_covers_its_period_also_after_a_clock_has_jumped() {
     );
 }
 
-/// Simulates one minute for each element of `phases`. An element lists the worker versions that receive jobs,
-/// round-robin, during that minute. Returns the detected version changes (marks), each with its time in seconds.
+/// Simulates one minute for each element of `phases`. Each element lists the worker versions that take turns receiving
+/// jobs in that minute. Returns the detected version changes, each with its time in seconds.
 fn simulate_version_marks(are_members: bool, phases: &[&str]) -> String {
     let mut versions = Versions::default();
     for (minute, phase) in (0..).zip(phases) {

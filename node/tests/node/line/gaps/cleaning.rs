@@ -125,8 +125,8 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
             "{start}: {answer}"
         );
     }
-    // This subscription was idle while retention deleted the log past its position. None of the deleted records matched
-    // it, so it must continue.
+    // While this subscription was idle, retention deleted records that it had not reached. None of them matched the
+    // subscription, so it must continue.
     publish_keys(&mut conn, "s.lost", "b");
     expect_offsets(&mut idle, &[2]);
 }

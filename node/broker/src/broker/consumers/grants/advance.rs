@@ -1,6 +1,6 @@
-//! Makes and withdraws a consumer's *advance request*: a delivery request that the leader holds until messages arrive
-//! (see `write/advances.rs`). A consumer's task can have only one open request, so it makes no other request while an
-//! advance request is open.
+//! Makes and withdraws a consumer's *advance request*: a request for deliveries that waits at the leader until messages
+//! arrive (see `write/advances.rs`). While it waits, the consumer's task makes no other request, because only one can
+//! be open at a time.
 
 use futures_util::FutureExt as _;
 use tokio::{task::unconstrained, time::Instant};
@@ -71,10 +71,10 @@ impl Grants<'_> {
     }
 
     /// Tries to withdraw the request for jobs that was sent to the leader in advance. If this node has already applied
-    /// the request, it is too late, and the result is returned.
+    /// the request, returns its result instead.
     ///
-    /// If the request could already be in the leader's log, it stays open. [`Self::finish_outstanding`] then waits for
-    /// its result.
+    /// A request that could already be in the leader's log stays open. [`Self::finish_outstanding`] then waits for its
+    /// result.
     pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);

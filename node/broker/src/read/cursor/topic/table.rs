@@ -78,9 +78,8 @@ impl TopicCursor {
                     filter: table.filter,
                     end: table.last + 1,
                     limit: SELECTED_RECORDS,
-                    // Pass `created_index` even when reading from offset 1, so that the query notices if the topic was
-                    // deleted and created again. `table.last` is an offset in the old topic, and would be wrong for the
-                    // new one.
+                    // Pass `created_index` even when reading from offset 1, so that the query notices a deleted and
+                    // recreated topic. In a recreated topic, the offset `table.last` would be wrong.
                     created_index: table.unread.created_index,
                     ..self.query()
                 };

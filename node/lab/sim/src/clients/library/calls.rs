@@ -20,8 +20,8 @@ impl Clients {
 }
 
 impl Program {
-    /// Sends numbered calls, once the log format supports revocations. Call N sets a group's `max_deliveries` to N, so
-    /// the log shows when each call took effect.
+    /// Sends numbered calls, so that the log shows when each call took effect: call N sets a group's `max_deliveries`
+    /// to N. Starts once the log format is at least `REVOCATIONS_FORMAT`.
     async fn send_numbered_calls(self) {
         self.clients.busy.fetch_add(1, Relaxed);
         let group = self

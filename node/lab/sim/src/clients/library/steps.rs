@@ -1,6 +1,6 @@
-//! Simulated users of jobs with steps, signals and children, in two queues. A producer enqueues parent jobs, a second
-//! client signals them, and an operator retries, cancels, purges and deletes. One worker of each queue does not support
-//! steps. [`handler`] has the job handler of the other workers.
+//! Simulated users of jobs that have steps, signals and child jobs. There are two queues. A producer enqueues parent
+//! jobs, and a second client sends them signals. An operator retries, cancels, purges and deletes. In each queue, one
+//! worker does not support steps, and the other workers run the code in [`handler`].
 
 mod handler;
 mod pairs;

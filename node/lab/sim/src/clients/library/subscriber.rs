@@ -103,8 +103,8 @@ impl Program {
                     SubscriptionEvent::Skipped { from: Some(from), to }
                         if (after..=after.max(skipped)).contains(&from) && to > from =>
                     {
-                        // Accept that the next subscription skips as far as the newest Lamport time. Retention may
-                        // delete more records between this notice and the resubscription with `--kept`.
+                        // Allow the next subscription to skip records up to the newest Lamport time, because retention
+                        // can delete more records before the program resubscribes with `--kept`.
                         skipped = skipped.max(to).max(self.oracle().newest_lamport());
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}

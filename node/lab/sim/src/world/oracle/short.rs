@@ -73,8 +73,8 @@ impl Histories {
         history.open.insert(operation, thread);
     }
 
-    /// Passes an operation's result to the linearizability tester. Drops the result if more operations have begun than
-    /// the history can hold: the tester does not see the extra ones, and they could have influenced the result.
+    /// Passes an operation's result to the linearizability tester, unless the history has overflowed. After an
+    /// overflow, the result could depend on operations that the tester does not see.
     pub(super) fn end(&mut self, topic: &str, operation: &Operation, offset: u64) {
         if let Some(history) = self.0.get_mut(topic)
             && let Some(Some(thread)) = history.open.remove(operation)
@@ -96,9 +96,10 @@ impl Histories {
         }
     }
 
-    /// Checks the histories that are complete, and starts new ones. `known` returns the number of records in a topic,
-    /// or `None` if the oracle does not know it. `held` returns whether the record of a publish is already in the
-    /// topic.
+    /// Checks the histories that are complete, and starts new ones.
+    ///
+    /// The callback `held` returns whether a publish is already stored in its topic. The callback `known` returns a
+    /// topic's number of records, or `None` if that is unknown.
     pub(super) fn check_complete_histories(
         &mut self,
         world: &World,

@@ -23,7 +23,8 @@ wire! { Compact: struct Cursor { from, jobs } }
 pub(super) struct Cursors {
     /// The cursor of the priority 0.
     pub usual: Cursor,
-    /// The cursors of the other priorities, indexed by [`rank_of`]. `None` until the lane has a job with such a priority.
+    /// The cursors of the priorities other than 0, indexed by [`rank_of`]. `None` until the lane gets a job with such a
+    /// priority.
     pub others: Option<Box<[Cursor; PRIORITIES.len()]>>,
 }
 

@@ -12,16 +12,16 @@ use wiber_protocol::settings::LanePolicy;
 use super::{ahead::ReadAhead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
-/// The length of one round, in virtual time. The lanes of a queue take turns to deliver jobs, and each lane gets
-/// `weight` turns per round. So this number is divisible by every weight from 1 to 16.
+/// The length of one round, in virtual time. In each round, a lane (sub-queue) gets `weight` turns to deliver a job.
+/// The length is divisible by every weight from 1 to 16, so that the turns divide it evenly.
 pub(super) const ROUND_LENGTH: u64 = 720_720;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lane {
     pub name: Arc<str>,
     pub backlog: Cursors,
-    /// Whether jobs might remain that the search has not assigned to lanes, because the maximum number of lanes is
-    /// reached. Set only on the overflow lane (`REST_LANE`).
+    /// Whether some jobs might not have a lane yet, because the maximum number of lanes is reached. Set only on the
+    /// overflow lane (`REST_LANE`).
     pub has_rest: bool,
     /// For each key that has been unlocked, the offset of its next job. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
@@ -46,9 +46,9 @@ pub(super) struct Lane {
     pub settings: Arc<LanePolicy>,
     /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
-    /// The number of the lane's pending jobs. The following fields count subsets of these jobs. For example, `running`
-    /// counts those that could be running on a worker, and `held` counts the running jobs that a member or a pull still
-    /// holds.
+    /// The number of the lane's pending jobs. The following fields count subsets of them. `running` counts those that
+    /// could be running on a worker. Of these, `held` counts those that are still assigned to a group member or a pull
+    /// request.
     pub pending: u32,
     pub waiting: u32,
     pub running: u32,
@@ -108,8 +108,8 @@ impl Lane {
         !self.settings.paused && self.free_running_slots() > 0 && self.blocked_until_ms() == 0
     }
 
-    /// Returns when the oldest of the lane's last `weight` deliveries happened, on the same counter as `last_turn`.
-    /// Returns 0 if the lane has had fewer deliveries.
+    /// Returns the turn number of this lane's n-th most recent delivery, where n is the lane's `weight`. Returns 0 if
+    /// the lane has had fewer than n deliveries.
     pub(super) fn first_turn_of_round(&self) -> u64 {
         match usize::try_from(self.settings.weight - 1).unwrap_or(usize::MAX) {
             0 => self.last_turn,
@@ -125,8 +125,9 @@ impl Lane {
 /// The values under which `LaneRotation` currently indexes a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RotationKeys {
-    /// The lane's place in the order in which lanes deliver. The fields from here to `starves_since` are set only while
-    /// the lane can start a job.
+    /// The lane's place in the order in which lanes deliver.
+    ///
+    /// This field and those down to `starves_since` are set only while the lane can start a job.
     pub turn: Option<(u64, u64)>,
     pub weight: u32,
     pub running: u32,

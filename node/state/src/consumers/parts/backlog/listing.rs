@@ -78,8 +78,8 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Find the lanes that have a job whose retry is due. The lanes cannot tell that themselves, because a due job
-        // stays outside its lane until a worker has free capacity. So search all pending jobs.
+        // Find the lanes that have a job whose retry is due. This needs a search of the pending jobs, because a due job
+        // returns to its lane only when a worker has free capacity.
         let due = [WaitReason::Retry, WaitReason::Alone, WaitReason::KnowingWorker]
             .into_iter()
             .flat_map(|wait| {
@@ -164,8 +164,8 @@ impl Backlog {
         ]
     }
 
-    /// Returns why the lane's jobs do not start, and when that wait ends (0 if unknown). `inner` is a reason that the
-    /// caller has already found: the jobs are waiting for a locked key or for their backoff.
+    /// Returns why the jobs of a lane (sub-queue) do not start, and until when (0 if unknown). The caller sets `inner`
+    /// if it already knows that the jobs wait for a locked key or for their backoff.
     fn wait_reason(
         &self,
         lane: &Lane,

@@ -73,10 +73,10 @@ impl Oracle {
         })
     }
 
-    /// Returns how many bytes too large a node's log is after cleaning.
+    /// Returns by how many bytes a node's log exceeds its allowed size after cleaning.
     ///
-    /// The allowed size is twice the size of the live records, plus a few index segments, plus the garbage that is too
-    /// small to be worth a new snapshot.
+    /// The allowed size is twice the size of the live records, plus some slack. The slack covers a few index segments,
+    /// and garbage that is too small to be worth a new snapshot.
     pub fn excess_bytes(&self, replica: &Replica) -> u64 {
         let log = &self.0.lock().log;
         let bytes = |topic: &Topic| {

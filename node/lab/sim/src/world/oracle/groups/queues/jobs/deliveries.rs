@@ -57,10 +57,10 @@ impl Jobs {
                 is_overdue: false,
                 is_in_order: self.settings.order == Order::Key,
             });
-            // Check that the lanes take turns, except in two cases where the group may deliver out of turn:
+            // Check that the lanes take turns. Two kinds of delivery are exempt:
             //
-            // - From the third attempt on, because the job might have crashed two workers.
-            // - To an unresponsive member, because the group skips redeliveries for that member.
+            // - A third or later attempt, because the job might have crashed two workers and then must run alone.
+            // - A delivery to an unresponsive member, because the group skips redeliveries for that member.
             let in_turn = attempt < 3 && !holder.is_silent();
             if let Some(other) = self
                 .lanes
@@ -239,8 +239,8 @@ impl Jobs {
         self.lanes.note_starving(&starving);
     }
 
-    /// Returns whether the group has lanes and a pending job whose stored message is deleted. The key was deleted with
-    /// the message, so the job's lane cannot be recomputed when the lanes change.
+    /// Returns whether the lane (sub-queue) of some pending job cannot be recomputed. A job's lane follows from the key
+    /// of its message, so this happens once the message is deleted.
     fn has_unknown_lane(&self, group: &Consumer) -> bool {
         self.settings.lanes > 0
             && group
