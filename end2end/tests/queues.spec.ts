@@ -109,8 +109,8 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await page.keyboard.press('Enter');
     await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
-    // The cancel action must not affect the job added below. The action covers jobs published up to a second after the
-    // page's counts were taken, to allow for stale counts. So first wait for over a second.
+    // Wait for over a second, so that the cancel action does not affect the job added below. The action also covers
+    // jobs published up to a second after the page's counts were taken, because the counts can be stale.
     const now = async () => ((await (await request.get('/api/cluster')).json()) as { at_ms: number }).at_ms;
     const asked = Date.now();
     await expect.poll(now).toBeGreaterThan(asked + 1_100);

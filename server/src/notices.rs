@@ -95,8 +95,8 @@ impl Notices {
         }
     }
 
-    /// Saves `id` as the last known cluster id, in both `files`. Warns that the cluster was replaced if `before` or one
-    /// of the files held a different id. Blocks the thread.
+    /// Saves `id` in both `files` as the last known cluster id. If the previous id (`before`, or the one in a file) was
+    /// different, warns that the cluster was replaced. Blocks the thread.
     fn remember_cluster(&self, id: ClusterId, before: Option<ClusterId>) {
         let read = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<ClusterId>().ok();
         let mut replaced = before;

@@ -1,5 +1,5 @@
-//! Draws the steps of an election as equally wide sections. A line connects each step to its position on a real-time
-//! axis.
+//! Draws the steps of an election as equally wide sections. A line connects each step to a time axis that shows when it
+//! really happened.
 
 use wiber_api::{
     election::ElectionStory,

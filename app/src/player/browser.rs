@@ -23,8 +23,8 @@ use crate::{
     ui::parts::link_navigator,
 };
 
-/// Returns a memo that is true while a recording is open, and the recording's view. If a recording cannot be shown,
-/// writes the reason to `problem`.
+/// Returns `(whether a recording is open, the view that shows it)`. If a recording cannot be shown, writes the reason
+/// to `problem`.
 pub(super) fn start(
     source: Memo<Source>,
     picker: NodeRef<Input>,

@@ -243,8 +243,8 @@ impl Drawing<'_> {
             .map(|(index, lane)| {
                 let stretches = lane_sections(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
-                    // Show the node as outside the cluster if it is outside now. The trace cannot tell, because no
-                    // event is recorded when a node stops taking part.
+                    // Use the node's current status to show that it is outside the cluster. The trace has no event for
+                    // a node that stops taking part.
                     _ if lane.is_outside => LaneState::Outside,
                     Some(stretch) => stretch.state,
                     None => LaneState::Unknown,

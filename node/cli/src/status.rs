@@ -44,7 +44,8 @@ pub(crate) struct StatusOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
     #[arg(long)]
     watch: bool,
-    /// Wait until all members are ready, and after a restore all nodes, for at most TIME (default: until no node has caught up further for 5m)
+    /// Wait at most TIME until all members are ready; after a restore, wait for all nodes [default: give up after 5m in
+    /// which no node makes progress]
     #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = when::time_span, conflicts_with = "watch")]
     #[expect(clippy::option_option, reason = "the form of a flag with an optional value")]
     wait: Option<Option<Duration>>,
@@ -415,8 +416,8 @@ mod tests {
         );
     }
 
-    /// Regression test: the only remaining node of the cluster must not be reported as belonging to another cluster,
-    /// with the advice to rebuild it.
+    /// Regression test: one node of the cluster is left, and a node of another cluster also answers. The report must
+    /// not mistake the first for the foreign node, and advise to rebuild it.
     #[test]
     fn a_node_of_another_cluster_does_not_say_who_the_members_are() {
         let of_cluster = |id, port, cluster, ports: [u16; 3], membership_index| {

@@ -35,7 +35,7 @@ pub(crate) struct TokenOptions {
     /// Further claims, as a JSON object
     #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Map<String, Value>>(text))]
     claims: Option<Map<String, Value>>,
-    /// The gateway's file of secrets, whose first secret signs [default: the one of `wiber up`]
+    /// The gateway's file of secrets. The token is signed with the first secret in it [default: the file of `wiber up`]
     #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
     app_secret_file: Option<PathBuf>,
 }

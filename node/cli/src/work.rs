@@ -58,7 +58,8 @@ pub(crate) struct WorkOptions {
     /// The program and its arguments, behind `--`
     #[arg(required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Work for this consumer group of the topic, and declare no queue. By default, a new group starts with the oldest record
+    /// Work for this consumer group of the topic, instead of declaring a queue. By default, a new group starts with the
+    /// oldest record
     #[arg(short, long, value_parser = topic::group)]
     group: Option<String>,
     /// Run this many jobs at once
@@ -73,12 +74,12 @@ pub(crate) struct WorkOptions {
     /// The name of this worker in the details of its jobs [default: HOST:PID]
     #[arg(long, value_name = "NAME", value_parser = topic::name)]
     worker_name: Option<String>,
-    /// The version of this worker in the details of its jobs, such as a commit
+    /// The version to show for this worker in the details of its jobs, such as a commit hash
     #[arg(long, value_name = "VERSION", value_parser = topic::name)]
     worker_version: Option<String>,
     #[command(flatten)]
     settings: SettingsOptions,
-    /// Keep a done job of the queue for this long after its end [default: 1h]
+    /// How long to keep a job of the queue after it is done [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = span_or_zero, conflicts_with = "group", help_heading = SETTINGS_HEADING)]
     keep_done: Option<u64>,
     #[command(flatten)]
@@ -192,9 +193,9 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     let worker = options.worker_name.iter().fold(worker, Worker::name);
     let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
-        // Turn off `hold`, with which the node would extend the jobs' deadlines even while this process is
-        // unresponsive. Commands run in separate processes and cannot block the worker. So an unresponsive worker is
-        // really stuck, and its jobs should go to other workers.
+        // Turn off `hold`, which makes the node extend the jobs' deadlines even while this worker is unresponsive.
+        // Commands run in separate processes and cannot block the worker. So an unresponsive worker is really stuck,
+        // and its jobs should go to other workers.
         .hold(false)
         .parallel(options.parallel)
         // Add a margin, so that the command's own timeout fires first and reports the job's stderr.

@@ -143,7 +143,8 @@ pub(crate) const TASK_ENDED_MESSAGE: &str = "the connection's task has ended";
 #[derive(Debug)]
 pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
-    /// Counts each record, topic or group as it arrives, before its answer is complete.
+    /// A running count of the records, topics and groups received. It includes those of an answer that is still
+    /// incomplete.
     pub(crate) records: Arc<AtomicUsize>,
     name: Arc<OpenConnectionName>,
 }
@@ -194,11 +195,11 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection, which the client needs to revoke it: to stop its commands from taking
-    /// effect later.
+    /// Returns the name of the open connection. With it, the client can revoke the connection, so that its commands
+    /// cannot take effect later.
     ///
-    /// A caller that gives up on a command needs to revoke only this connection. If the command was not sent on it, it
-    /// was either sent on a connection that is already recorded as lost, or will never be sent.
+    /// To give up on a command, it is enough to revoke this connection. Any earlier connection that carried the command
+    /// is already recorded as lost, and no later one will carry it.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -210,8 +211,8 @@ impl Link {
             .await
     }
 
-    /// Like [`Self::ask`]. If `verbs` needs log format 5 and the cluster is older, the command is not sent, and the
-    /// answer is [`OLDER_FORMAT`].
+    /// Like [`Self::ask`], but first checks the cluster's log format. If the command needs format 5 (`verbs` says so)
+    /// and the cluster has an older one, sends nothing and answers [`OLDER_FORMAT`].
     pub(crate) async fn ask_checking_format(
         &self,
         command: Bytes,
@@ -307,8 +308,8 @@ impl LinkTask {
 /// Whether the node of a connection accepts `BATCH`.
 enum BatchSupport {
     Untried,
-    /// The client has sent a `BATCH` line and waits for the node to accept it. The bytes are the batch's unsent
-    /// messages. No other command can be sent meanwhile.
+    /// The client has sent a `BATCH` line and waits for the node to accept it. The value is the batch's messages, which
+    /// are not sent yet. No other command can be sent meanwhile.
     Asked(Bytes),
     Accepted,
 }
@@ -318,8 +319,8 @@ struct UnansweredCommand {
     /// Returns the answer to the caller.
     answer: oneshot::Sender<Result<Answer, Failure>>,
     is_batch: bool,
-    /// Whether the command is a `REVOKE`. If a `REVOKE` gets no answer, its connection need not be revoked in turn,
-    /// because it does no harm if the command arrives late.
+    /// Whether the command is a `REVOKE`. Unlike other commands, it does no harm if it arrives late. So if it gets no
+    /// answer, its own connection need not be revoked.
     is_revocation: bool,
 }
 
@@ -411,8 +412,8 @@ impl Connection {
         }));
     }
 
-    /// Sends commands and receives answers until the connection fails, the client is dropped, or the client has `left` the
-    /// node's cluster. Returns why the connection ended.
+    /// Sends commands and receives answers until the connection fails, the client is dropped, or `left` completes (the
+    /// client has changed to another cluster). Returns why the connection ended.
     async fn serve(&mut self, link: &mut LinkTask, left: impl Future<Output = ()>) -> ConnectionError {
         let (mut left, stall_timeout) = (pin!(left), link.stall_timeout);
         loop {

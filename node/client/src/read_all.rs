@@ -15,8 +15,8 @@ pub struct ReadAll {
     read: Read,
     /// The last offset to read: normally the topic's newest offset when the read began. `None` before the first page.
     ///
-    /// A read of the topic's table (the newest record of each key) raises it to the newest offset after each page. An
-    /// empty page sets it to 0, which ends the read.
+    /// When reading the topic's table (the newest record of each key), this is raised to the newest offset after each
+    /// page. After an empty page it is 0, which ends the read.
     end: Option<u64>,
     /// The topic's oldest and newest offset when the read began.
     kept: Option<RangeInclusive<u64>>,
@@ -113,9 +113,10 @@ impl ReadAll {
         }
     }
 
-    /// Returns the offset where the next page starts. Before the first page of a [`ReadFrom::Last`] read with a limit
-    /// of N, this is where the newest N records start. Subscribe from that offset to receive these records and all
-    /// later records.
+    /// Returns the offset where the next page starts.
+    ///
+    /// For a [`ReadFrom::Last`] read with a limit of N, call it before the first page to find where the newest N
+    /// records start. A subscription from that offset receives these records and all later ones.
     pub async fn first_offset(&mut self) -> Result<u64, ReadError> {
         match (self.end, self.read.from) {
             (Some(_), ReadFrom::Offset(next)) => Ok(next),
@@ -204,7 +205,7 @@ impl ReadAll {
             match client.origin_at(&source, &read.topic).await {
                 Ok(line) => break (page, source, line),
                 Err(error) if attempts <= 1 => return Err(error),
-                // The node has failed since it sent the page, so read the page again.
+                // The node that sent the page has failed in the meantime, so read the page again.
                 Err(_) => attempts -= 1,
             }
         };

@@ -27,8 +27,8 @@ use crate::{
 };
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// On a shared connection, a reader waits this many times the usual keepalive before it sends a `PING`. The shared
-/// connection already detects a dead node.
+/// On a shared connection, a reader's keepalive interval is multiplied by this factor. The reader needs to send a
+/// `PING` only rarely, because the shared connection itself detects a dead node.
 pub(crate) const SHARED_KEEPALIVE_FACTOR: u32 = 15;
 
 /// A connection that receives lines, sends commands, and detects a dead node.

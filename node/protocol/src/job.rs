@@ -68,14 +68,14 @@ pub struct JobOptions {
     pub max_deliveries: Option<u64>,
     pub unique: Option<String>,
     pub on_duplicate: OnDuplicate,
-    /// Limits how long repeated replacements can postpone a unique job. Every replacement in the chain is due at most
-    /// this long after the original job was enqueued.
+    /// Limits how long a unique job can be postponed by replacing it again and again. Each replacement is due at most
+    /// this long after the first job was enqueued.
     pub max_delay_ms: Option<u64>,
     /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
     /// kept.
     pub keep_result_ms: Option<u64>,
-    /// If true, a duplicate id is handled as for a plain message: it fails the whole batch, and the node gives the same
-    /// answer. Cannot be combined with `unique`.
+    /// If true, a duplicate id fails the whole batch, with the same answer as for a plain message. Cannot be combined
+    /// with `unique`.
     pub is_sole: bool,
     /// If true, the job can replace only delayed jobs of the same user, even if the user has the right `manage`. This
     /// option needs nodes of version 0.4.0.
@@ -97,8 +97,8 @@ pub struct Enqueued {
     pub serial: Option<u64>,
 }
 
-/// When a job dies because its worker crashed, the cluster asks a worker to report the crash. That worker has
-/// `CRASH_CLAIM_MS` to do so. The cluster asks up to `CRASH_OFFERS` times. Both values are part of log format 5.
+/// How long a worker has to report another worker's crash. The cluster asks for this report when a job dies because its
+/// worker crashed. It asks up to `CRASH_OFFERS` times. Both values are part of log format 5.
 pub const CRASH_CLAIM_MS: u64 = 60_000;
 pub const CRASH_OFFERS: u64 = 3;
 
@@ -235,8 +235,8 @@ pub struct Attempt {
 
 /// All that the cluster knows of a job. Times are milliseconds since the Unix epoch.
 ///
-/// In a list, `error` is only the line with the cause. It is cut to 200 characters, like `text` and `result`.
-/// There, binary values are left out, and the attempts lack their errors.
+/// Lists show a shortened form. `error` is only the line with the cause. `error`, `text` and `result` are cut to 200
+/// characters. Binary values and the errors of the attempts are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -317,7 +317,7 @@ pub struct JobRecord {
     /// Why a job with steps makes no progress, for example because the queue of its children has no worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
-    /// The id of the dead job that parks this job's key. Only a job's outline has this field.
+    /// The id of the dead job that blocks this job's key. Set only in a job's outline (its short summary).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked_by: Option<String>,
 }
@@ -384,7 +384,7 @@ pub struct Steered {
     /// For a request that names one job: its state afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<JobStatus>,
-    /// Set if a request with a filter has not yet covered all jobs. Pass it in the next request to continue.
+    /// Set if a filtered search stopped before it had looked at all jobs. Pass it in the next request to continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }

@@ -72,7 +72,8 @@ pub enum Action {
     Replace,
 }
 
-/// A header of `POST /members` that keeps a delayed copy of a request from taking effect after its retry has succeeded.
+/// A header of `POST /members` that guards against stale requests, such as a first attempt that arrives after its retry
+/// has succeeded.
 ///
 /// The client sets it to the [`Members::membership_index`] that it has just read. If the membership has changed since
 /// then, the node answers 412.

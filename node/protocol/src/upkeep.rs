@@ -80,8 +80,10 @@ pub struct ClusterLimits {
     pub delayed_records: u64,
 }
 
-/// The cluster's `retention` and `limits.max_message` settings. They do not affect how an entry is applied. The log
-/// stores them so that they stay in force after a restore, and while the nodes' configuration files cannot be compared.
+/// The cluster's `retention` and `limits.max_message` settings. They do not affect how an entry is applied.
+///
+/// The log stores them for two cases: after a restore, and while the nodes cannot compare their configuration files.
+/// The stored settings then stay in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Here and in the next field, `None` means no limit.
@@ -101,8 +103,8 @@ pub enum Upkeep {
     Policy(Policy),
     /// Sets `limits.max_ended_jobs`. Needs format 5.
     MaxEndedJobs(u64),
-    /// Shortens every time-to-live and every delay by this many milliseconds. A restore appends this entry to the
-    /// restored log. Needs log format 5.
+    /// Shortens every time-to-live and every delay by this many milliseconds. A restore appends this entry, to account
+    /// for the time since the backup. Needs log format 5.
     Gap(u64),
     /// Applies the cluster's retention to the topics that have no settings of their own. Deletes their records that
     /// were first written at or before `last_index`, which is the end of an index segment.
@@ -143,7 +145,7 @@ pub struct Copied {
     pub term: u64,
     /// The offset, or 0 for a delayed record.
     pub offset: u64,
-    /// The record. If it has an offset, its field `lamport` is its final Lamport time.
+    /// The record. If `offset` is set, `record.lamport` is the record's final Lamport time.
     pub record: Record,
 }
 
@@ -299,8 +301,8 @@ pub struct CopyPlace {
 }
 
 impl CopyPlace {
-    /// Splits a log entry that holds copied records into two parts: each record's origin, term and offset, and the
-    /// encoded records themselves.
+    /// Splits a log entry with copied records into two parts: a list of each record's origin, term and offset; and the
+    /// encoded records.
     pub fn of_chunk(entry: &Entry) -> Result<(Vec<Self>, Bytes), DecodeError> {
         let mut reader = Reader::new(entry.payload());
         if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != TAG_CHUNK {

@@ -107,8 +107,8 @@ impl Events {
         let until_beat_us = REPORT_INTERVAL_US - report.cluster_us().rem_euclid(REPORT_INTERVAL_US);
         let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
-            // Check the due time (`beat`) after every status change too, instead of relying on the timer alone. The
-            // timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
+            // Compare the time with the deadline `beat` after every status change, instead of relying on the timer
+            // alone. The timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
             if Instant::now() >= beat || report.role_and_term() != sent_state {
                 return;
             }

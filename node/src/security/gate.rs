@@ -321,8 +321,8 @@ impl Gate {
                     address,
                     "the node-to-node port requires a node's certificate; all nodes need `tls:`",
                 );
-                // Keep reading instead of closing at once. A node without TLS assumes that a peer that closes at once
-                // runs Wiber's first release. It would then wrongly report this node as connected.
+                // Keep reading instead of closing at once. Otherwise the other node, which has no TLS, would mistake
+                // this node for Wiber's first release, and wrongly report it as connected.
                 discard(stream).await;
                 return None;
             }

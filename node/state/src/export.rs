@@ -66,8 +66,10 @@ pub struct ExportSummary<'a> {
 /// to a restored job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OmittedQueueLinks {
-    /// The number of open jobs in the left-out queue whose parent is restored. The parent will treat these children as
-    /// lost. `ended_children` counts the ended jobs in the same way; the parent will see no result for them.
+    /// The number of open jobs in the left-out queue that have a restored parent. The parent will treat these children
+    /// as lost.
+    ///
+    /// `ended_children` is the same count for ended jobs. The parent will see no result for those.
     pub open_children: u64,
     pub ended_children: u64,
     /// The number of restored open jobs whose parent is in the left-out queue. These jobs will run without a parent.
@@ -97,9 +99,9 @@ impl State {
         );
     }
 
-    /// Makes the records of finished jobs due for deletion at once if their `keep_done` has expired. Normally, deletion
-    /// waits for the next full second. The export skips that wait, so that the set of restored records does not depend
-    /// on the target cluster's clock.
+    /// Makes the records of finished jobs due for deletion now, if their `keep_done` has expired. Normally, deletion
+    /// waits for the next full second. That would make the set of restored records depend on the target cluster's
+    /// clock.
     fn delete_expired_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
             self.topics
@@ -175,8 +177,9 @@ impl Export {
         Ok(export)
     }
 
-    /// Prepares the groups of the topic `old` for the export: pauses each group and removes its workers. Also adds each
-    /// group's dead-letter topic and result topic to the export, named after `new`.
+    /// Prepares the groups of one topic for the export: pauses each group and removes its workers. Also adds the
+    /// groups' dead-letter and result topics to the export. `old` is the topic's name in the backup, and `new` its name
+    /// after the restore.
     fn add_groups(&mut self, old: &Arc<str>, new: &Arc<str>) {
         let groups = self
             .groups(old)
@@ -214,8 +217,8 @@ impl Export {
     }
 
     /// Allows the restore to replace the cluster's topic `name`, provided that the topic's last offset is still `last`.
-    /// Pass the log index of any record in that topic as `log_index`. The restore uses `log_index` to detect that the
-    /// topic was deleted and created again in the meantime.
+    /// `log_index` is the log index of any of the topic's records. It lets the restore notice if the topic is deleted
+    /// and created again in the meantime.
     pub fn allow_replacing(&mut self, name: Arc<str>, last: u64, log_index: u64) {
         self.stamps.insert(name, (last, log_index));
     }
@@ -271,8 +274,8 @@ impl Export {
         })
     }
 
-    /// Returns the queues that the restore leaves out although they contain children or parents of restored jobs. A
-    /// parent and its child count as related only if the parent can still run and has not detached from the child.
+    /// Returns the queues that are not restored, but contain children or parents of restored jobs. Ignores a parent
+    /// that can no longer run, or that has detached from its children.
     pub fn omitted_related_queues(&self) -> BTreeMap<&str, OmittedQueueLinks> {
         let (jobs, queues, mut all) = (
             &self.state.jobs,

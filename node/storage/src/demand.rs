@@ -12,8 +12,8 @@ pub(crate) struct ExtraReserve {
     pub(crate) copied_bytes: u64,
     /// The number of bytes in the oldest file that belong to purged entries.
     purged_bytes: u64,
-    /// The part of `copied_bytes` whose originals are already purged. `for_copies` no longer includes these bytes, so
-    /// `unspent_bytes` must not subtract them from it again.
+    /// The part of `copied_bytes` whose original records are already purged. The purge has taken these bytes out of
+    /// `for_copies`, so `unspent_bytes` must not subtract them a second time.
     settled_bytes: u64,
     /// How many [`crate::ReserveLoan`]s currently borrow from the reserved disk space. While there are any, no more
     /// space is reserved.

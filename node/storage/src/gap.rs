@@ -30,8 +30,8 @@ pub struct Gap {
     /// The position of the first damaged frame, or 0 for the segment's header.
     position: u64,
     entries: Range<u64>,
-    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries, which `entries`
-    /// leaves out. The hash must then come from the copy of the log that is used for the repair.
+    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries, which are not part
+    /// of `entries`. The hash is then taken from the other copy of the log, which supplies the missing entries.
     hash_before: Option<u64>,
     hash_after: u64,
     /// The file position at which the gap ends. Only set if the gap begins with purged entries.
@@ -64,7 +64,7 @@ impl Gap {
         }
     }
 
-    /// Returns the gap that begins where a segment's valid frames end, or `None` if it is unknown where the gap ends.
+    /// Returns the gap that follows a segment's valid frames. Returns `None` if the gap's end cannot be determined.
     /// `end` is `(index, hash)` at the end of the segment, if known.
     pub(crate) fn after_valid_frames(
         scanned: &SegmentScan,

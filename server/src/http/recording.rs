@@ -1,7 +1,7 @@
-//! The route `GET /api/recording`, which returns a period of the last ten minutes as a recording file.
+//! The route `GET /api/recording`, which returns a part of the last ten minutes as a recording file.
 //!
-//! A file holds only the cluster view, the invariant checks and the elections. The lowest role, `look`, may see all
-//! three, so every role gets the same file.
+//! A file holds only the cluster view, the invariant checks and the elections. Even the lowest role, `look`, may see
+//! all three, so every role gets the same file.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ async fn save(
 fn file_chunks(
     SavedRecording { head, mut blocks }: SavedRecording,
 ) -> impl Iterator<Item = anyhow::Result<Vec<u8>>> {
-    // Copy the newest block now, because the recorder's ring does not hold it yet, so a weak reference would not work.
+    // Copy the newest block. The recorder does not hold this one yet, so a weak reference to it would be dead at once.
     let newest = blocks.pop().map(|block| Ok(block.to_vec()));
     let older: Vec<_> = blocks.iter().map(Arc::downgrade).collect();
     let older = (older.into_iter()).map(|block| {

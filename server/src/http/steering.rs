@@ -38,13 +38,14 @@ struct JobsQuery {
     state: Option<JobState>,
     /// Lists only the jobs of this lane. Users with the role `look` cannot use `lane`, `find` or `kind`.
     lane: Option<String>,
-    /// Lists only the jobs whose id, key, error or body contains this text. A page may then be short although more follow.
+    /// Lists only the jobs whose id, key, error or body contains this text. With this filter, a short page does not
+    /// mean that the list has ended.
     find: Option<String>,
     /// Lists only the jobs with this kind of error. `…/errors` lists the kinds. With this filter, a short page does not
     /// mean that it is the last one.
     kind: Option<String>,
-    /// Instead of `after`: lists the dead jobs in the order of their dead letters, starting after this offset of the
-    /// dead-letter topic. This also finds jobs that died before log format 4.
+    /// Lists the dead jobs in the order of the dead-letter topic, starting after this offset in that topic. Use it
+    /// instead of `after`. It also finds jobs that died before log format 4.
     after_letter: Option<u64>,
     /// Lists only the jobs with a higher offset.
     after: Option<u64>,
@@ -92,8 +93,8 @@ async fn list(
 struct Run {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Runs all jobs that wait for a retry. Give it instead of `offsets`. If a worker has deferred the group or its
-    /// lanes, they resume too.
+    /// If true, runs all jobs that wait for a retry. Use it instead of `offsets`. Also resumes the group and its lanes,
+    /// if a worker has deferred them.
     #[schemars(with = "Option<bool>")]
     all: bool,
 }
@@ -132,7 +133,7 @@ async fn run(
 struct Cancel {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Cancels all unfinished jobs with this key, and also the dead job that blocks the key. Give it instead of
+    /// Cancels all unfinished jobs with this key. If a dead job blocks the key, cancels that job too. Use it instead of
     /// `offsets`.
     key: Option<String>,
 }

@@ -16,7 +16,8 @@ use crate::request::{ApiError, ErrorKind, FromParams, PathOf, QueryOf};
 /// The errors that any request can get, from the access check and from the limit of connections.
 const COMMON_ERRORS: [u16; 3] = [401, 403, 503];
 
-/// An argument or a result of a handler. By default it adds nothing to the description.
+/// A type that a handler takes or returns, and that can add to the route's OpenAPI description. By default it adds
+/// nothing.
 pub(crate) trait Describe {
     fn describe(_: &mut Operation<'_>) {}
 }
@@ -235,8 +236,8 @@ pub(crate) struct Route {
     /// The module that contains the route's function in generated clients.
     pub(super) tag: &'static str,
     pub(super) section: Section,
-    /// Set for the routes in the documentation's section "Other ways". Names the request that most programs use
-    /// instead.
+    /// The request that most programs use instead of this route. Set only for the routes in the documentation's section
+    /// "Other ways".
     pub(super) usual: Option<&'static str>,
     pub(super) summary: &'static str,
     pub(super) details: &'static str,

@@ -34,8 +34,8 @@ const MAX_UNSENT_BYTES: usize = 8 << 20;
 /// Typing events are dropped while this many bytes of changes or notices are queued. Behind such a backlog, they would
 /// arrive too late.
 const TYPING_DROP_THRESHOLD_BYTES: usize = 1 << 20;
-/// A size limit that applies separately to the unsent notices, and to each other gateway's presence entries. Anything
-/// beyond it is left out, with a warning.
+/// Maximum size of the unsent notices. The same limit applies to the presence entries kept for each of the other
+/// gateways. Anything beyond it is left out, with a warning.
 const MAX_KEPT_BYTES: usize = 128 << 20;
 /// The estimated memory of one presence entry (seat) in the maps, not counting its strings.
 const SEAT_BYTES: usize = 300;
@@ -128,9 +128,8 @@ struct Peer {
     listings: u64,
     /// The gateway's seats, by seat number. A seat is one socket's presence in one channel.
     ///
-    /// The second value is what `listings` was when the gateway last announced the seat with a `Join`. After the
-    /// gateway has listed all its seats, an outdated value shows that the seat was not in the list, so the seat is
-    /// removed.
+    /// The second value is the value of `listings` when the seat was last announced with a `Join`. If it is outdated at
+    /// the end of a full list, the list did not include the seat, and the seat is removed.
     seats: BTreeMap<u64, (Seat, u64)>,
     bytes: usize,
 }
@@ -231,8 +230,8 @@ pub(super) struct Presence {
     /// Changes, as JSON.
     unsent: VecDeque<String>,
     unsent_bytes: usize,
-    /// While this gateway sends the other gateways its full list of presence entries (seats): the number of the last
-    /// one sent.
+    /// The number of the last presence entry (seat) that was sent. Set only while this gateway is sending its full list
+    /// to the other gateways.
     listed: Option<u64>,
 }
 
@@ -285,8 +284,8 @@ impl Presence {
 
     /// Queues a change for the other gateways.
     ///
-    /// If there are none, or the queue is too large, the change and the whole queue are dropped. A frame number is then
-    /// skipped, so that receivers notice the loss.
+    /// If no other gateway is known, or the queue is too large, drops the change and the whole queue instead. It then
+    /// skips a frame number, so that receivers notice the loss.
     fn send(&mut self, change: impl FnOnce() -> Change) {
         if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
             (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);

@@ -13,8 +13,8 @@ use super::{
     params::{FromParams, Params},
 };
 
-/// A request extension with the arguments of a server function. Their names are already checked. The arguments replace both
-/// the query and the body.
+/// The arguments of a server function, attached to the request as an extension. They are used instead of the request's
+/// query and body. Their names are already checked.
 #[derive(Clone)]
 pub(crate) struct Arguments(pub(crate) Arc<Params>);
 

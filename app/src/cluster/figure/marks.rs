@@ -87,10 +87,11 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
-/// Returns the labels above the bars of a node's log.
+/// Returns the labels above the bars of a node's log. They show the first of these that applies:
 ///
-/// If the leader is going to replace some of the node's entries, labels where they begin. Otherwise a leader shows its
-/// followers' match indexes, and a non-leader shows where the already `replaced` entries began.
+/// 1. Where the entries begin that the leader is going to replace.
+/// 2. For a non-leader, where the already `replaced` entries began.
+/// 3. For a leader, the match indexes of its followers.
 pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
         status.role != Role::Leader
@@ -148,8 +149,7 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
         })
         .collect();
     place_labels(marks.iter_mut());
-    // Keep only the label nearest to the bars, because it is the one that crosses no other label's line. Sorting by row
-    // puts it first.
+    // Keep only the label nearest to the bars, because it crosses no other label's line. Sorting by row puts it first.
     sort_by_key(&mut marks, |mark| mark.row);
     if let Some((first, others)) = marks.split_first_mut() {
         if let [other] = others {

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use wiber_api::words::as_float;
 
-/// A pause is folded if it is longer than this, and longer than all work together.
+/// A pause is drawn as a narrow band (folded) if it is longer than this, and also longer than the job's total working
+/// time.
 const SHORT_PAUSE_MS: i64 = 200;
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -58,11 +58,10 @@ impl Drawing<'_> {
         }
     }
 
-    /// If the gap `fold` is a jump in Lamport time, returns the node that caused it: the one that restarted during the
-    /// gap.
+    /// If the gap `fold` is a jump in Lamport time, returns the node whose restart caused the jump.
     ///
-    /// A restart causes a jump because the node skips all Lamport times that it had reserved on disk. Its messages then
-    /// raise the other nodes' times too.
+    /// A restarting node skips all Lamport times that it had reserved on disk. Its messages then raise the other nodes'
+    /// times too.
     pub(super) fn restarted_node(&self, fold: &Fold<'_>) -> Option<String> {
         let Gap::Jump { .. } = fold.gap else { return None };
         let during_us = fold.before.corrected_us - MAX_LINK_DISTANCE_US..=fold.after.corrected_us;

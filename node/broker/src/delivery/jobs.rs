@@ -79,9 +79,10 @@ impl JobReader {
             .filter(|group| group.id == self.consumer)
     }
 
-    /// Reads about `max_bytes` of records from the front of `grants`, and removes those grants from the list. If a
-    /// record is deleted, its job is returned to the group. If a record is unreadable, its job is deferred. Returns
-    /// `(jobs, last read error)`.
+    /// Reads the records of the first `grants`, about `max_bytes` in all, and removes those grants from the list.
+    /// Returns `(jobs, last read error)`.
+    ///
+    /// A job whose record was deleted goes back to the group. A job whose record is unreadable is deferred.
     pub(super) async fn read(
         &self,
         grants: &mut &[DeliveryGrant],
@@ -100,9 +101,9 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // If the job has ended since it was delivered, the state no longer records whether it has steps, so
-                // assume that it has. A wrong guess is harmless: the worker asks for the steps, and the request is
-                // refused because the job has ended.
+                // If the job has ended since it was delivered, it is no longer known whether it has steps. Assume that
+                // it does. A wrong guess is harmless: the worker asks for the steps, and is told that the job has
+                // ended.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)

@@ -34,7 +34,7 @@ pub(super) struct SnapshotInfo {
     size_bytes: u64,
     /// The checksum at the end of the file.
     pub checksum: u32,
-    /// The spare copy, if it is in memory. `None` if it is in a file.
+    /// The spare copy of the snapshot, if it is kept in memory. `None` if it is kept in a file.
     pub spare: Option<Bytes>,
 }
 
@@ -151,8 +151,8 @@ impl Index {
         let mut known = SnapshotInfo::new(checkpoint, bytes);
         // Decide whether to keep the file with the snapshot's spare copy.
         //
-        // If the snapshot was just read from that file, keep it: it is the only intact copy until the scrubber repairs
-        // the main file. Otherwise keep it only if it matches the snapshot's checksum and is too large to hold in
+        // If the snapshot was just read from that file, keep it: it is the only intact copy until the main file is
+        // repaired. Otherwise keep the file only if its checksum matches, and the snapshot is too large to hold in
         // memory.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
@@ -229,15 +229,15 @@ impl Index {
         remove(&*self.disk, &self.dir.join(SPARE_FILE_NAME)).map(drop)
     }
 
-    /// Reserves disk space for the next snapshot. Then, if the current snapshot's spare copy is too large to keep in
-    /// memory, writes it to its file. The reservation comes first because it matters more if the disk has no space for
-    /// both.
+    /// Reserves disk space for the next snapshot. Then writes the current snapshot's spare copy to its file, if the
+    /// copy is too large for memory. If the disk has space for only one of the two, the reservation matters more, so it
+    /// comes first.
     pub(super) fn finish_cut(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)
     }
 
-    /// Moves a large spare copy from memory into its file, if the disk has space.
+    /// Moves the snapshot's spare copy from memory into a file, if the copy is large and the disk has space.
     pub(super) fn store_spare(&self, _locked: &SnapshotOnDisk) -> io::Result<()> {
         let large = self
             .spare_in_memory()

@@ -99,8 +99,8 @@ impl Messages {
             messages = self.pull(source).await?;
         }
         if messages.is_empty() {
-            // Close the consumer, and request the remaining sequences one by one. The consumer could be on a lagging
-            // replica, so only the leader can confirm that no message is left.
+            // The consumer has returned nothing, but it could be reading a lagging replica. Only the leader can confirm
+            // that no message is left. So close the consumer, and request the remaining sequences one by one.
             self.close(source).await?;
             let size = |messages: &[Message]| messages.iter().map(|of| of.body.len() as u64).sum::<u64>();
             while self.next <= self.last
@@ -204,8 +204,8 @@ impl Messages {
             }
         }
         self.next = next.max(found.keys().next_back().map_or(0, |last| last + 1));
-        // Base the size of the next window on the number of distinct messages found. In a gap of deleted sequences, all
-        // requests return the same message, so a large window would be wasted.
+        // Choose how many requests to send next (the window) by how many distinct messages were found. Where messages
+        // were deleted, all requests return the same next message, so a large window would be wasted.
         let most = (MAX_REQUESTED_BYTES / source.max_payload().max(1)).clamp(1, 256);
         self.window = (2 * found.len() as u64).clamp(1, most);
         let decode = |text: &str| {

@@ -19,8 +19,8 @@ const MAX_BATCH_RECORDS: usize = 256;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GroupArgs {
-    /// Join this consumer group. Each record is delivered to one member, and acknowledged when it is printed. The options for
-    /// the start apply only if the group is new
+    /// Join this consumer group. Each record is delivered to one member, and acknowledged when it is printed. Options
+    /// that say where to start apply only if the group is new
     #[arg(short, long, value_parser = topic::group)]
     group: Option<String>,
     /// Do not acknowledge the records: the group delivers them again
@@ -32,8 +32,8 @@ pub(crate) struct GroupArgs {
     /// Move a record to the dead-letter topic after this many deliveries [default: the group's setting; 5 if new]
     #[arg(long, value_name = "N", requires = "group", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     max_deliveries: Option<u32>,
-    /// The most records delivered to this member and not yet acknowledged [default: 64]. With --count, the member never receives
-    /// more records than that
+    /// Maximum number of unacknowledged records at this member [default: 64]. With --count, the member receives no more
+    /// records than the count
     #[arg(long, value_name = "N", requires = "group", value_parser = clap::value_parser!(u32).range(1..=1_024))]
     max_in_flight: Option<u32>,
 }

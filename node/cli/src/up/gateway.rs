@@ -106,7 +106,7 @@ pub(super) async fn run(
     }
 }
 
-/// Prints the gateway's output until the gateway ends. The address is held back until the cluster can be used.
+/// Prints the gateway's output until the gateway ends. Holds back the gateway's address until the cluster can be used.
 async fn relay(
     stdout: ChildStdout,
     options: &UpOptions,

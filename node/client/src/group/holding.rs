@@ -15,8 +15,8 @@ use wiber_protocol::line::{GroupName, JobsCommand};
 use super::pause_meter::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
-/// After confirming that jobs have arrived, the client sends no further confirmation for this long. On the node, one
-/// confirmation also covers the jobs of the next 5 ms, so this value is slightly shorter.
+/// Minimum time between two confirmations that jobs have arrived. The node lets one confirmation also cover the jobs of
+/// the next 5 ms, so this value is slightly shorter.
 const CONFIRMED_FOR: Duration = Duration::from_millis(4);
 
 /// The state of a worker's `HOLD`, the request that makes the node extend the deadlines of the worker's jobs. Shared by
@@ -55,8 +55,8 @@ impl HoldState {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues two commands to follow the one that joins the group: `HOLD`, and the first confirmation that jobs have
-    /// arrived. An older node refuses both, which is harmless.
+    /// Queues `HOLD` and the first confirmation that jobs have arrived. Both are sent after the command that joins the
+    /// group. An older node refuses both, which is harmless.
     pub(super) fn queue_hold(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
@@ -85,8 +85,8 @@ impl HoldState {
 
     /// Returns how long a job that arrives now might have sat unread because the member's task was paused.
     pub(super) fn possible_job_delay(&self) -> Duration {
-        // Use a copy of the pause meter, because `beat` also records that the member's task is running. This function
-        // is called from outside that task, which may still be paused.
+        // Call `beat` on a copy. On the original, it would record that the member's task is running. But the caller is
+        // another task, and the member's task may still be paused.
         let mut pulse = self.times().pulse;
         pulse.beat()
     }

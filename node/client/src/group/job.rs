@@ -170,7 +170,8 @@ impl JobHandle {
     /// Cancels the job. If the job has already ended, the returned `count` is 0. If the job is unknown, the returned
     /// `state` is `None`.
     ///
-    /// Below log format 5, this works only for a delayed job, or on the handle that the enqueue returned.
+    /// Before log format 5, this works only in two cases: the job is delayed, or this handle came from enqueuing the
+    /// job.
     pub async fn cancel(&self) -> Result<Steered, WorkError> {
         match self.steer(Steering::Cancel).await {
             Err(refusal) if refusal.needs_upgrade() => {

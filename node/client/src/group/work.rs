@@ -122,9 +122,9 @@ impl Group {
 
     /// Reports that the job is done.
     ///
-    /// The call succeeds only if the acknowledgement with this receipt has taken effect. The same rule applies to a
-    /// nack and a rejection. If a request gets no reply, the client asks the cluster whether that request took effect.
-    /// If the cluster cannot tell, the error is [`WorkError::Unknown`].
+    /// As with a nack or a rejection, success means that the answer with this very receipt took effect. If a request
+    /// gets no reply, the client asks the cluster whether it took effect. If the cluster cannot tell, the error is
+    /// [`WorkError::Unknown`].
     pub async fn ack(&self, receipt: &str) -> Result<(), WorkError> {
         self.end_delivery(receipt, Verdict::Ack, LastAnswer::Acked).await
     }
@@ -249,8 +249,8 @@ impl Group {
             _ if answer.parts.is_empty() || self.reports_missing_group(&answer.reply) => {
                 self.judge_refusal(&answer.reply, may_be_stored)
             }
-            // This attempt was refused, but report an unknown outcome. An earlier attempt could still be in flight, and
-            // could succeed once the cause of the refusal is gone.
+            // Report an unknown outcome, although this attempt was refused. An earlier attempt could still be in
+            // flight, and could succeed once the cause of the refusal is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
             }
@@ -258,15 +258,15 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // Pass `None` as `if_own`: the result is the offsets of the stored messages, which only the cluster knows. If
-        // an unanswered attempt took effect, the cluster answers the retry with those offsets. If it no longer
-        // remembers them (they have left the duplicate window), the error is `Unknown`.
+        // `if_own` is `None`, because the client cannot make up the result: only the cluster knows the offsets of the
+        // stored messages. If an unanswered attempt took effect, the retry gets those offsets. Once the duplicate
+        // window has passed, it gets the error `Unknown` instead.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
 
-    /// Returns whether `line` reports that this group does not exist. The names must be compared: finishing a job can
-    /// add jobs to other queues, and the same reply reports that one of those is missing.
+    /// Returns whether `line` reports that this group does not exist. Compares the names, because the reply could be
+    /// about another queue: finishing a job can add jobs to other queues.
     fn reports_missing_group(&self, line: &str) -> bool {
         matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
@@ -301,9 +301,9 @@ impl Group {
 
     /// Sends a job's answer, with retries. `own` is the kind of this answer, such as `Acked`.
     ///
-    /// If a retry finds the receipt expired, an earlier attempt that got no reply may have succeeded. To find out, the
-    /// client asks the cluster for the job's last answer, and compares it with `own`. If they match, the call returns
-    /// `if_own`, or `Unknown` if `if_own` is `None`.
+    /// If a retry finds the receipt expired, an earlier attempt may have succeeded although its reply was lost. The
+    /// client then asks the cluster how the job was last answered. If that matches `own`, the result is the value in
+    /// `if_own`. Without such a value, it is the error `Unknown`.
     async fn send_answer<T>(
         &self,
         command: &Bytes,
@@ -322,10 +322,10 @@ impl Group {
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| unknown_after_lost_attempt(&expired)),
-            // The attempt whose reply was lost certainly had no effect, in two cases. Either the job has no answer at
-            // all. Or the attempt was an acknowledgement or a rejection, and the job's last answer is different: those
-            // two are final, so a later answer cannot have replaced them. A nack or a deferral is not final, so for
-            // these a different last answer proves nothing.
+            // In two cases, the attempt whose reply was lost certainly had no effect:
+            // - The job has no answer at all.
+            // - The attempt was an acknowledgement or a rejection, but the job's last answer is different. These two
+            //   are final, so no later answer can have replaced them, as it could a nack or a deferral.
             (LastAnswer::Unanswered, _)
             | (
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
@@ -335,8 +335,8 @@ impl Group {
         }
     }
 
-    /// Asks the cluster how the job with `receipt` was last answered. Also returns [`LastAnswer::Unknown`] if no node
-    /// replies, or if the node's release is too old.
+    /// Asks the cluster how the job with `receipt` was last answered. If no node replies, or the node's release is too
+    /// old, returns [`LastAnswer::Unknown`].
     async fn last_answer(&self, receipt: &str, until: Instant) -> LastAnswer {
         let (inner, mut line) = (&self.client.inner, Vec::new());
         let command = ReceiptCommand {
@@ -397,9 +397,11 @@ impl Group {
         Ok(line)
     }
 
-    /// Decides what a node's refusal means for the request. If an earlier attempt might have succeeded (`may_be_done`),
-    /// the result is `Unknown`. The exception is an error which says that the receipt is no longer valid: it is
-    /// returned unchanged, and the caller checks whether the earlier attempt succeeded.
+    /// Converts a node's refusal to the request's outcome.
+    ///
+    /// If an earlier attempt might have succeeded (`may_be_done`), the outcome is `Unknown`. The exception is a refusal
+    /// because the receipt is no longer valid. That one is returned unchanged, and the caller checks what became of the
+    /// earlier attempt.
     pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::from_refusal_line(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {

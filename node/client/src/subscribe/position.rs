@@ -77,8 +77,8 @@ impl Position {
         Ok(here)
     }
 
-    /// Moves the position past `end`, the offset at which the subscription's initial table of key values ends. The
-    /// received records may stop short of `end`, because the node can omit the last ones.
+    /// Moves the position past `end`, the last offset of the key-value table that the subscription receives first. The
+    /// received records might not reach `end`, because the node can omit the last ones.
     pub(super) fn advance_past_table(&mut self, end: u64) {
         if let Self::Offset(next) = self {
             *next = end.saturating_add(1).max(*next);

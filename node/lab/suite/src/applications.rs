@@ -1,5 +1,5 @@
 //! Measures typical application workloads with the unmodified client async-nats. Each round restarts each system from
-//! scratch, and connects the producer and the worker to the next nodes, regardless of which node is the leader.
+//! scratch. The producer and the worker move on to the next nodes in each round, whichever node leads.
 
 mod jobs;
 

@@ -57,8 +57,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
-        // The listing never runs out here: the topic of the speed measurements sorts after all conversations, and ends
-        // the loop. So an empty page is an error.
+        // An empty page is an error. The topic for the speed measurements sorts after all conversations, so the loop
+        // must reach it before the listing ends.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
         let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();
@@ -69,8 +69,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     first_pages(bench)
 }
 
-/// Measures how long `CONVERSATIONS` takes to return the first page for a person with 100,000 conversations. After the
-/// first request, sets the read markers of both people in each conversation on that page.
+/// Measures how long `CONVERSATIONS` takes to return the first page for a person with 100,000 conversations. All
+/// requests but the first find read markers set in that page's conversations.
 fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, mut line, mut times_ms) = (connect_to_leader(bench)?, Vec::new(), Vec::new());
     for round in 0..=21 {
@@ -124,9 +124,8 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 /// Measures the memory per remembered message id, and then the memory per delayed message.
 ///
-/// The ids come first, so that they fill the node's table of ids. The ids of the delayed messages then only replace
-/// older ones, and do not distort the second figure. A shortened run does not fill the table, so its figure for a
-/// delayed message includes the id.
+/// Delayed messages have ids too. So the first part fills the node's table of ids, and later ids take no extra memory.
+/// A shortened run does not fill the table, so its second figure includes the id.
 pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, total) = (connect_to_leader(bench)?, bench.plan.topics);
     for (topic, options, what) in [

@@ -187,9 +187,8 @@ impl Cluster {
             self.start_node(at);
         }
         let leader = self.wait_for_leader();
-        // Wait until the new cluster has switched from log format 1 to a newer one. Do not wait if the nodes run a
-        // released version, which does not switch by itself. Such a node is recognized by the missing `commit` field in
-        // its status.
+        // Wait until the new cluster has switched from log format 1 to a newer one. Released versions do not switch by
+        // themselves, so do not wait for them. Their status has no `commit` field.
         wait_for("a new cluster has its log format", TIMEOUT, || {
             let status = self.status(leader)?;
             (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())

@@ -97,7 +97,7 @@ pub enum WorkRefusal {
     /// The request breaks a rule or a limit for a job's steps, or for its waits for signals or child jobs. The worker's
     /// receipt for the job stays valid.
     StepRefused,
-    /// A rerun of the handler has started other child jobs than an earlier run did at the same step. The job is now
+    /// The handler ran again, and started different child jobs than it did before at the same step. The job is now
     /// dead.
     OtherChildren,
     /// The signal was refused, and was not stored for the job.

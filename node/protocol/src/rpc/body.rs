@@ -172,8 +172,8 @@ pub enum PublishOutcome {
     TopicChanged {
         removed: u64,
     },
-    /// Like [`Self::TopicChanged`], but the deletion is large: it began in the entry `log_index` and continues in later
-    /// entries. Occurs only in log format 3.
+    /// Like [`Self::TopicChanged`], but the change deletes too much for one log entry. The deletion began in the entry
+    /// `log_index`, and continues in later entries. Occurs only in log format 3.
     Sweeping {
         removed: u64,
         log_index: u64,
@@ -217,8 +217,8 @@ pub enum PublishOutcome {
     Job(crate::job_op::JobOutcome),
 }
 
-/// Published records that a follower forwards to the leader of `term`. The leader of a later term rejects the request.
-/// Otherwise it could store these records after newer records from the same publisher.
+/// Published records that a follower forwards to the leader of `term`. The leader of a later term rejects the request,
+/// because it might already have stored newer records from the same publisher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardRequest {
     pub term: u64,
@@ -300,8 +300,8 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the highest frame version to announce to an older node. Such a node infers from the frame version which
-    /// log formats we accept, so a higher version could imply a format newer than `self.format`.
+    /// Returns the highest frame version to announce to an older node. That node infers our log format from the
+    /// version. With a higher version, it could assume a format newer than `self.format`.
     pub fn frames(self) -> u32 {
         match self.format {
             1 => super::FORMAT_2_FRAMES - 1,
@@ -331,8 +331,8 @@ pub struct LogMark {
     /// The index of the first entry in the hash.
     pub from: u64,
     pub hash: u64,
-    /// The checksum of this entry alone. Two logs whose hashes begin at different indexes (`from`) can still be
-    /// compared by this checksum. `None` if the entry was deleted and only its hash is left.
+    /// The checksum of this entry alone. It allows two logs to be compared even if their hashes begin at different
+    /// indexes (`from`). `None` if the entry was deleted and only its hash is left.
     pub entry_crc: Option<u32>,
 }
 
@@ -372,18 +372,18 @@ pub enum Request {
     Snapshot(SnapshotChunk),
     Forward(ForwardRequest),
     ReadIndex,
-    /// Like `ReadIndex`, but sent by a follower. `term` is the term of the follower's newest vote, looked up after the
-    /// read arrived. So the request also confirms that the follower still accepts the leader of `term`.
+    /// Like `ReadIndex`, but sent by a follower. It also confirms that the follower still accepts the leader of `term`.
+    /// For that, the follower takes `term` from its newest vote, after the read has arrived.
     FollowersRead {
         term: u64,
     },
-    /// Asks which messages a NATS consumer has assigned to a delivery request. The node that made that request asks
-    /// this if it cannot apply the request's log entry itself.
+    /// Asks which messages a NATS consumer has assigned to one of the sender's delivery requests. The sender needs to
+    /// ask if it cannot apply that request's log entry itself.
     Grants {
         receiver: u64,
     },
-    /// A request for the messages of a NATS consumer. The leader appends the request together with the consumer's next
-    /// message.
+    /// An early request for the next messages of a NATS consumer. The leader holds it until the next message arrives,
+    /// and appends both together.
     Advance(ForwardRequest),
     /// Withdraws an earlier `Advance` request.
     Withdraw {
@@ -391,7 +391,8 @@ pub enum Request {
     },
     Hello(Hello),
     History(HistoryRequest),
-    /// A leader asks for a follower's disk space, and says whether it refuses new records because of full disks.
+    /// The leader asks how much disk space a follower has. `refuses_records` says whether the leader is refusing new
+    /// records because of full disks.
     DiskSpace {
         refuses_records: bool,
     },
@@ -400,8 +401,8 @@ pub enum Request {
     Configuration {
         known: Option<u32>,
     },
-    /// Like `DiskSpace`, with a longer answer. The leader also says whether a follower with a full disk should use its
-    /// reserved disk space for all entries.
+    /// Like `DiskSpace`, but asks for a fuller report. With `spends_reserve`, the leader tells a follower with a full
+    /// disk to use its reserved space for all entries.
     DiskReport {
         spends_reserve: bool,
     },
@@ -448,7 +449,7 @@ pub enum Response {
     Advance(bool),
     Hello(Hello),
     History(HistoryReply),
-    /// The reserved space that is left on a full disk, or `u64::MAX` if the disk is not full.
+    /// If the disk is full, how much of the node's reserved space is left. Otherwise `u64::MAX`.
     DiskSpace {
         spare_bytes: u64,
     },
@@ -474,8 +475,8 @@ pub struct DiskReport {
     pub log_bytes: u64,
     /// The disk counts as full when `log_bytes` reaches this size.
     pub capacity_bytes: u64,
-    /// How much of the reserved disk space may be used for copying still-needed records out of old log entries. Beyond
-    /// this amount, the disk counts as full.
+    /// How much reserved disk space log cleaning may use to copy live records out of old entries. Beyond this amount,
+    /// the disk counts as full.
     pub copy_bytes: u64,
     /// The index after the last entry of the log.
     pub end_index: u64,

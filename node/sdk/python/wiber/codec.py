@@ -65,8 +65,8 @@ def _run_length_encode(notes: dict[str, Any]) -> dict[str, Any]:
 
 
 class Notes:
-    """The notes of one value, in a `dict`. Each key is the kind of a note. For a note about a part of the value,
-    the key is `<path>:<kind>`.
+    """The hints ("notes") that are needed to decode one value, in a `dict`. The key is the kind of hint, or
+    `<path>:<kind>` for a hint about a part of the value.
     """
 
     path = ""
@@ -84,7 +84,7 @@ class Notes:
             _NOTES.reset(token)
 
     def packed(self) -> str:
-        """Encodes the notes as a text that is valid in a header and in a content type."""
+        """Encodes the decoding hints as text that is valid in a header and in a content type."""
         if not self.found:
             return ""
         if len(text := _JSON.encode(self.found).encode()) > _MAX_UNCOMPRESSED_BYTES:
@@ -92,8 +92,8 @@ class Notes:
         return base64.urlsafe_b64encode(text).decode().rstrip("=")
 
     def adopt(self) -> None:
-        """Keeps the decoding hints of a trial encoding: adds them to the enclosing encoding's hints, at its current
-        path.
+        """Accepts a trial encoding: adds its decoding hints to those of the enclosing encoding, under that
+        encoding's current path.
         """
         if outer := _NOTES.get():
             outer.found.update({outer.path + key if ":" in key else key: fact for key, fact in self.found.items()})
@@ -222,7 +222,8 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
                 yield from changes(one, other, f"{path}/{place}", (*above, id(sent)))
     elif isinstance(sent, datetime | time) and zone_of(sent) != zone_of(read):
         yield path, sent, "arrives without its time zone or fold"
-    # Compare with care: a lock equals only itself, NaN does not equal itself, and comparing arrays gives no bool.
+    # A plain `!=` would not do: an object such as a lock equals only itself, NaN does not equal itself, and comparing
+    # arrays gives no bool.
     elif (
         (sent.__class__.__eq__ is not object.__eq__ or isinstance(sent, Enum))
         and (sent == read) is False

@@ -121,9 +121,9 @@ class Lease:
         self._shift.forget(self)
 
     async def _fall_asleep(self, journal: Journal) -> None:
-        """Puts the job to sleep once its handler has ended. This is needed if the job's wait was stored with
-        `--stay`, which leaves the job with this worker. If the wait is already over, gives the job back so that
-        it runs again.
+        """Puts the job to sleep after its handler has ended. Needed if the handler began a wait with `--stay`,
+        because the job then stays with this worker. If the wait is already over, gives the job back to run
+        again.
         """
         try:
             await journal.sleep()
@@ -158,9 +158,9 @@ class Lease:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
-                # The job is confirmed as of `asked`. The next round checks how long ago that was, because the process
-                # could have frozen before it read this answer. Allow twice as long each round, so that a slow cluster
-                # cannot block the start for ever.
+                # The job still belonged to this worker at the time `asked`. Loop again to check that this is recent
+                # enough, because the process could have frozen before it read the answer. Double the allowed age each
+                # time, so that a slow cluster cannot block the start for ever.
                 self._confirmed, patience = asked, 2 * patience
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
@@ -231,8 +231,8 @@ class Lease:
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
-            # Fail the worker. The exception is a handler on the program's own event loop, if that loop is blocked but
-            # still running: the program could not react to the failure, and the loop might recover.
+            # Fail the worker, unless the handler uses the program's own event loop and that loop is only blocked, not
+            # stopped. Such a loop might recover, and while it is blocked, the program could not react to a failure.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):

@@ -47,8 +47,8 @@ def enclosing(job: Job) -> Step | None:
 
 
 def listing(job: Job) -> Join | None:
-    """Returns the `Join` (the wait for child jobs) whose iterable of children is running the calling code. Returns
-    `None` if `job` has no such `Join`.
+    """If the caller runs inside an iterable that lists child jobs of `job`, returns the `Join` that waits for those
+    children. Otherwise returns `None`.
     """
     return join if (join := _JOIN.get(None)) and join._passage is job._passage and join.is_open else None
 
@@ -56,8 +56,9 @@ def listing(job: Job) -> Join | None:
 def note_stray(passage: Passage, message: Message) -> None:
     """Remembers a message that could get lost, so that the library can warn if it does.
 
-    `message` was added while a step or a list of children was running, but outside its context. So it is stored
-    only when the job ends. If this run stops earlier, later runs skip the code that added the message.
+    `message` was added while a step was running or child jobs were being listed, but from outside that code's
+    context. So it is stored only when the job ends. If this run stops before that, the message is lost, because
+    later runs skip the code that added it.
     """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
@@ -65,7 +66,8 @@ def note_stray(passage: Passage, message: Message) -> None:
 
 
 def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
-    """Warns that messages are dropped, because the step or the wait for children that added them has failed.
+    """Warns that messages are dropped. They were added by a step, or while child jobs were listed, and that
+    operation has failed.
 
     If several jobs share a callback, some of the dropped messages can belong to other jobs.
     """
@@ -106,8 +108,8 @@ class Step:
         return bool(self._storing and not (self._storing.done() and self._storing.exception()))
 
     def is_skipped(self) -> bool:
-        """Returns whether later runs of the job can skip this step's function: this step or an enclosing step is
-        stored, or is being stored.
+        """Returns whether later runs of the job can skip this step's function. They can if this step or an
+        enclosing one is stored, or is being stored.
         """
         return self._may_be_stored() or bool(self._outer and self._outer.is_skipped())
 
@@ -216,9 +218,8 @@ class _Sleeper:
         return blocking(self._passage.write_alone)(write, self._failure)
 
     async def _awrite(self, write: Write) -> Any:
-        # Before the job sleeps, wait for its other running steps. Check for them (`holds_up`) on the handler's own
-        # event loop. From another loop, the check could fall between two steps of a concurrent task, and see none
-        # running.
+        # Before the job sleeps, wait for its other running steps. Call `holds_up` on the handler's own event loop. On
+        # another loop, the call could fall between two steps of a concurrent task, and wrongly find no step running.
         while write.may_sleep and self._passage.holds_up(self._name):
             await on_loop(self._passage.wait_for_others)(self._name)
         return await on_loop(self._passage.write_alone)(write, self._failure)
@@ -227,8 +228,8 @@ class _Sleeper:
 class Wait(_Sleeper):
     def __init__(self, passage: Passage, name: str, timeout: Seconds | None, returns: Any) -> None:
         super().__init__(passage, "wait", name)
-        # Treat a negative timeout as 0. A handler may compute the timeout from a date, and that date is past when the
-        # job wakes and the handler runs again.
+        # Treat a negative timeout as 0. A handler may compute the timeout from a date. When the job wakes and the
+        # handler runs again, that date can be in the past.
         if isinstance(timeout, timedelta):
             timeout = timeout.total_seconds()
         if isinstance(timeout, int | float) and timeout < 0:
@@ -315,8 +316,8 @@ class Join(_Sleeper):
                 _JOIN.reset(own)
 
     def _last_pieces(self) -> Iterator[Write]:
-        # If the job is also waiting for something else, send the remaining children now. That other wait could put the
-        # job to sleep first, and these children must run while it sleeps.
+        # If the job is also waiting for something else, send the remaining children now. Otherwise that other wait
+        # could put the job to sleep before they are sent, and they would not run in the meantime.
         if self._waits and len(self._passage.calls) > 1:
             if self._piece:
                 yield self._take_piece(has_more=True)
@@ -324,8 +325,8 @@ class Join(_Sleeper):
         yield self._take_piece(has_more=False)
 
     def _add(self, child: Message) -> Write | None:
-        """Adds `child` to the current batch of children. If that batch is already full, `child` starts a new one,
-        and the request that stores the full batch is returned.
+        """Adds `child` to the current batch of children. If the batch is already full, starts a new one with
+        `child`, and returns the request that stores the full batch.
         """
         if not (isinstance(child, Message) and child.declaration):
             raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")

@@ -51,7 +51,8 @@ pub const MAX_CONSUMERS: usize = 100_000;
 /// All consumers, sorted by topic.
 #[derive(Clone, Debug, Default)]
 pub struct Consumers {
-    /// The consumers by their keys. Sealed index segments share these `Arc`s, so a consumer is copied on write.
+    /// The consumers by their keys. Each is in an `Arc` that sealed index segments can share, so a change may have to
+    /// copy the consumer first.
     all: Journaled<Key, Arc<Consumer>>,
     summary: ConsumerIndexes,
     /// The number of NATS consumers of each stream.
@@ -60,8 +61,7 @@ pub struct Consumers {
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ConsumersByFilter,
-    /// The consumers whose count of ended jobs (their *ledger*) needs no update until a new record matches their
-    /// filter.
+    /// The consumers whose counter of ended jobs is idle until a new record matches their filter.
     quiet: ConsumersByFilter,
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
     /// These records are candidates for deletion.
@@ -185,10 +185,10 @@ impl Consumers {
         })
     }
 
-    /// Returns the due time of an upcoming retry, one that is due after `clock_ms`. It is not always the earliest,
-    /// because only each consumer's first and last retry are indexed.
+    /// Returns the time of some retry that is due after `clock_ms`. It is not always the earliest, because only each
+    /// consumer's first and last retry are indexed.
     ///
-    /// `apply` does not need this time: a retry that becomes due is deliverable without any change to the state.
+    /// `apply` does not need this time, because a retry becomes deliverable without any change to the state.
     pub fn upcoming_retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.

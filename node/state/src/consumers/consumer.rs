@@ -65,8 +65,8 @@ pub struct Consumer {
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
-    /// The job events that the current change to this consumer has produced. They are later applied to the stored state
-    /// of each job (its `Card`). Empty when no change is in progress.
+    /// The job events that the current change to this consumer has produced. They are later applied to each job's
+    /// stored state. Empty between changes.
     pub(super) reports: Vec<CardReport>,
 }
 
@@ -83,8 +83,8 @@ pub(super) struct DeliveryTiming {
 }
 
 impl Consumer {
-    /// Creates a NATS consumer that follows the rules of log format 2. Those rules also apply to all consumers that are
-    /// not replicated.
+    /// Creates a NATS consumer that follows the rules of log format 2. A consumer that is not replicated always follows
+    /// these rules.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
         let mut consumer = Self::new_of_kind(Kind::Nats, FormatRules::Format2, id, definition, start);
         consumer.nats.created_us = created_us;

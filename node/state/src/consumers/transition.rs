@@ -70,7 +70,7 @@ pub(crate) enum Transition<'a> {
     Reported(Option<&'a str>),
 
     // In the following transitions, a delivery ends without an answer from the worker.
-    /// The deadline has passed. `is_isolated` says whether the job is isolated for its next attempt.
+    /// The deadline has passed. If `is_isolated` is set, the job's next attempt runs alone on its worker.
     TimedOut {
         due_ms: u64,
         is_isolated: bool,
@@ -166,8 +166,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns whether the job stays in its current list after this transition. That list is either the jobs of one
-    /// group member or pull, or the due jobs of one lane.
+    /// Returns whether the job stays in its current list after this transition. Each group member and each pull request
+    /// has a list of the jobs that it holds, and each lane has a list of its due jobs.
     pub(crate) fn stays_listed(self) -> bool {
         matches!(
             self,
@@ -209,8 +209,8 @@ impl Transition<'_> {
                     job.due_ms = due_ms;
                 }
             }
-            // A worker that answers has not crashed, so `Nacked`, `Rejected` and `Deferred` reset the job's crash count
-            // (`losses`) to 0.
+            // `Nacked`, `Rejected` and `Deferred` are answers from the worker, so the worker has not crashed. They
+            // reset the job's crash count (`losses`) to 0.
             Self::Nacked { due_ms } => job.fail(Failure::Nacked, due_ms, 0),
             Self::Rejected { due_ms } => job.fail(Failure::Rejected, due_ms, 0),
             Self::Deferred { due_ms } => {

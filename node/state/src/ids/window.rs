@@ -169,9 +169,8 @@ impl DedupWindow {
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
-        // Overwrite any existing table entry for this id, so that a lookup finds the newest occurrence. An id can be
-        // remembered twice, because a stream with a short duplicate window accepts it again before it is forgotten
-        // here.
+        // Overwrite any existing table entry for this id, so that a lookup finds the newest occurrence. The same id can
+        // be added twice: a stream with a short duplicate window accepts it again while it is still remembered here.
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_index(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
@@ -192,8 +191,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns the time of the replicated clock when more than `EXPIRY_BATCH_IDS` ids will have expired. `expire`
-    /// should run by then, because removing many more ids in one call would cause a noticeable pause.
+    /// Returns when `expire` should run next, by the replicated clock: once more than `EXPIRY_BATCH_IDS` ids have
+    /// expired. Removing many more ids in one call would cause a noticeable pause.
     pub fn due_ms(&self) -> Option<u64> {
         const EXPIRY_BATCH_IDS: usize = 32_768;
         let id = self.queue.get(EXPIRY_BATCH_IDS)?;

@@ -32,8 +32,8 @@ pub(crate) fn has_version(topic: &Topic, stamp: Option<TopicVersion>) -> bool {
 /// topic of the log record that carries them.
 #[derive(Debug)]
 pub(crate) enum RestorePart {
-    /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty, or unchanged
-    /// since the backup according to its `TopicVersion`.
+    /// Deletes the topics and reserves their names. Unless `replaces` is set, this is allowed only for topics that are
+    /// empty or have not changed since the backup (see `TopicVersion`).
     Begin {
         topics: BTreeMap<Arc<str>, Option<TopicVersion>>,
         replaces: bool,
@@ -48,8 +48,8 @@ pub(crate) enum RestorePart {
     /// A placeholder that uses up the offset of a deleted record. A topic's records in one entry must have consecutive
     /// offsets, so a gap cannot simply be left out.
     Filler,
-    /// Extends the topic's index of jobs by lane, up to the offset `end`. Building the index in pieces spares `Open`
-    /// from building all of it in one log entry.
+    /// Extends the topic's index of jobs by lane, up to the offset `end`. The index is built in pieces, because `Open`
+    /// would otherwise have to build all of it in one log entry.
     Lanes {
         parts: u64,
         end: u64,
@@ -60,14 +60,14 @@ pub(crate) enum RestorePart {
         serial: u64,
         place: NotePlace,
     },
-    /// A parent job's wait for its child jobs, without the list of children. The topic of this log record names the
-    /// parent's queue.
+    /// The state of a parent job that waits for its child jobs, without the list of children. The parent's queue is the
+    /// topic of this log record.
     Join {
         id: u64,
         join: Join,
     },
-    /// The next batch of child jobs that a parent waits for. `id` identifies the wait. Here, a child's `number` is not
-    /// the usual number of its queue, but the queue's index in the restore's sorted list of topics.
+    /// The next batch of child jobs that a parent waits for. `id` identifies the wait. A child's `number` usually is
+    /// its queue's number. Here it is the queue's index in the sorted list of restored topics.
     Children {
         id: u64,
         children: Vec<Child>,
@@ -80,8 +80,8 @@ pub(crate) enum RestorePart {
     /// A piece of the encoded [`FinalPart`]. The whole can be too large for one log entry.
     Stage(Bytes),
     Open,
-    /// Resumes the background work (`JoinTask`) of a parent's wait for its child jobs. The value is the wait's id. Such
-    /// work stays paused until the groups are restored.
+    /// Resumes the background work (`JoinTask`) for a parent job that waits for its children. The value identifies the
+    /// wait. This work is paused until the groups are restored.
     Chore(u64),
     /// Restores one delayed message. Sent after `Open` has opened the topics, because the message could be due at once.
     Delayed {
@@ -115,8 +115,8 @@ pub(crate) struct Message {
     pub is_light: bool,
 }
 
-/// The data that a restore installs last: the groups, and each topic's last offset and deletion counters. It refers to
-/// records and to the stored state of jobs, so `RestorePart::Open` installs it only after those have arrived.
+/// The data that a restore installs last: the groups, and each topic's last offset and deletion counters. This data
+/// refers to records and jobs, so they must arrive first. `RestorePart::Open` then installs it.
 #[derive(Debug, Default)]
 pub(crate) struct FinalPart {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.

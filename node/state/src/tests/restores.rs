@@ -83,9 +83,10 @@ fn apply_due_entries(state: &mut State) {
     }
 }
 
-/// Restores `export` into `target`. Sends every batch twice to check that the repeat is ignored, and reloads `target`
-/// from its snapshot after every fifth batch. The clock advances by `step_ms` for each attempt to apply a new batch.
-/// Fails with "stopped" if there are more than `most` batches.
+/// Restores `export` into `target`. Fails with "stopped" after `most` batches, if more remain.
+///
+/// Sends every batch twice, to check that the repeat is ignored. Reloads `target` from its snapshot after every fifth
+/// batch. Each attempt to apply a new batch advances the clock by `step_ms`.
 fn restore(
     export: &Export,
     records: &Records,
@@ -120,8 +121,8 @@ fn restore(
     Ok(())
 }
 
-/// Makes the topic `name` process its pending deletions and expired `keep_done` periods now. A restored topic processes
-/// them immediately, but the original topic would do so only later, so the two would differ in a comparison.
+/// Makes the topic `name` carry out its pending deletions now, including those after `keep_done`. A restored topic does
+/// so at once. Without this call, the original topic would lag behind, and the two would compare as different.
 fn catch_up_with_deletions(state: &mut State, name: &str) {
     state.streams.reviews.insert(name.into(), 0);
     if let Some(number) = state.jobs.register_number(name) {
@@ -394,8 +395,8 @@ fn a_restored_topic_is_like_its_original_and_runs_the_same_jobs() {
     assert!(results.into_iter().flat_map(|(_, ran)| ran).sum::<usize>() > 20);
 }
 
-/// This seed creates a dead letter that is overdue for deletion but still stored. The letter was retried or dropped,
-/// and its `keep_done` time has passed, but deletions happen only at full seconds.
+/// With this seed, a dead letter is still stored although it is due for deletion. It was retried or dropped, and its
+/// `keep_done` time has passed, but deletion waits for the next full second.
 #[test]
 fn what_comes_back_does_not_depend_on_the_clock_of_the_target() {
     run(42).unwrap();

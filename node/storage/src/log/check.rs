@@ -63,9 +63,9 @@ impl Log {
             .find_map(|segment| segment.suspicion.clone())
     }
 
-    /// Marks the segment that contains the entry `index` as suspect (possibly damaged), and returns the error to pass
-    /// to the reader. If the log was truncated or purged since `generation`, the read probably failed for that reason,
-    /// so the segment is not marked.
+    /// Marks the segment that contains the entry `index` as possibly damaged, and returns the error to pass to the
+    /// reader. Marks nothing if the log was truncated or purged since `generation`, because that is probably why the
+    /// read failed.
     pub(super) fn mark_suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
         let newly_suspect = {
             let state = &mut self.inner.shared.lock().state;
@@ -176,9 +176,8 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // Remember the frame positions that the scan found. The file can still have harmless damage, in entries
-                // that are already purged. With these positions, a reader can start after that damage instead of
-                // running into it.
+                // Remember the frame positions that the scan found, so that a reader can start behind any remaining
+                // damage. Such damage is harmless, because it is in entries that are already purged.
                 known.add_points_of(&scanned);
             }
         }

@@ -18,7 +18,8 @@ use crate::cluster::pace::{self, Urgency};
 /// If no consistent set of reports is found for this long, the gateway shows the newest reports. This reveals real
 /// contradictions. It also keeps the page updating when a node reports at different instants than the others.
 const MAX_WAIT: Duration = Duration::from_secs(3);
-/// Maximum number of reports that are kept for one node. At this limit, the newest reports are shown, as after `MAX_WAIT`.
+/// Maximum number of reports that are kept for one node. When it is reached, the view stops waiting for consistent
+/// reports and shows the newest ones.
 const MAX_REPORTS: usize = 64;
 
 #[derive(Debug)]

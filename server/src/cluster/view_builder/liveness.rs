@@ -16,9 +16,8 @@ pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
 /// A node counts as silent after this many ticks without a status, which take at least 1.5 s. A healthy node reports at
 /// least once a second.
 pub(super) const SILENT_TICKS: u32 = 7;
-/// When a later term begins, the old leader counts as silent if its last status is this old. The value is longer than
-/// the interval between reports, so a running leader does not count as silent. It is shorter than the election timeout,
-/// so a failed leader counts as silent.
+/// When a later term begins, the old leader counts as silent if its last status is at least this old. The value lies
+/// between the report interval and the election timeout. So it catches a failed leader, but not a running one.
 const OUTDATED_LEADER_AGE: Duration = Duration::from_millis(180);
 
 /// Tracks when the gateway last received a status from a node.

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 use super::merge::MergedSearch;
 
-/// Maximum number of stored searches. `MAX_QUEUES` is the most queues that all of them together can still have to
-/// search, which takes about 20 MB. Beyond either limit, the oldest searches are forgotten.
+/// Limits on the stored searches: their number, and the total number of queues that they have yet to search
+/// (`MAX_QUEUES`, about 20 MB). Beyond either limit, the oldest searches are forgotten.
 const MAX_SEARCHES: usize = 1_024;
 const MAX_QUEUES: usize = 100_000;
 

@@ -69,7 +69,8 @@ struct DeliveryRound {
     /// The consumer's creation time, if its replay policy is `original`. Messages published up to this time are
     /// delivered at their original intervals.
     replays_until_us: Option<i64>,
-    /// Whether this node may make an advance request: a request that waits at the leader until new messages arrive.
+    /// Whether this node may request deliveries in advance. The request then waits at the leader until new messages
+    /// arrive.
     may_advance: bool,
 }
 
@@ -79,7 +80,7 @@ impl DeliveryRound {
         DeliveryRequest {
             revision: self.revision,
             skip_to: plan.skip_to,
-            // Even if the plan is empty, request at least one message. A request for zero messages would not move the
+            // Request at least one message if the plan is empty, because a request for none would not move the
             // consumer's search position forward.
             count: (count as u64).max((plan.offsets.is_empty() && plan.abandoned.is_empty()).into()),
             receiver: 0,
@@ -94,8 +95,8 @@ struct DeliveryDriver<'a> {
     advance: Option<advance::OpenAdvanceRequest<'a>>,
     /// No advance request (`driver/advance.rs`) is made before this time, because the last one was refused.
     refused_until: Instant,
-    /// The number of pulls that had arrived when this node last caught up with the leader. The local state is recent
-    /// enough to answer these pulls, because it includes everything committed before they arrived.
+    /// How many pulls can be answered from the local state. These pulls arrived before this node last caught up with
+    /// the leader, so the state includes everything that was committed before them.
     current_for: u64,
     /// Caches an expensive count: `(remaining messages, expiry of the cached value)`.
     counted: Option<(u64, Instant)>,
@@ -107,8 +108,8 @@ struct DeliveryDriver<'a> {
     /// How far the search for new messages has got, as `(consumer revision, offset)`. There is no new message below the
     /// offset. Once the consumer has another revision, the offset is no longer valid.
     searched: (u64, u64),
-    /// Set if the last search found no messages. Holds the value that [`PullDemand::added_patient`] had then. If that
-    /// value has changed by the next search, a new pull has begun to wait.
+    /// Used to detect whether a new pull has begun to wait since the last search. Holds the value of
+    /// [`PullDemand::added_patient`] at that search, or `None` if that search found messages.
     idle_for: Option<u64>,
 }
 
@@ -248,7 +249,7 @@ impl DeliveryDriver<'_> {
         self.send(granted, Records::new()).await
     }
 
-    /// Waits for `event`, for a client's new pull, or for the late result of this task's delivery request.
+    /// Waits until `event` happens, a client sends a new pull, or an earlier delivery request of this task is answered.
     async fn wait(&mut self, event: impl Future<Output = ()>) -> Result<(), DeliveryError> {
         tokio::select! {
             biased;
@@ -297,9 +298,10 @@ impl DeliveryDriver<'_> {
                 );
                 let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
-                // Do not save the search position while the consumer stays idle. Saving it would skip the non-matching
-                // messages for good, although a later change of the filter could make them match. The consumer stays
-                // idle if two searches in a row find nothing, and no new pull begins to wait between them.
+                // Do not save the search position while the consumer is idle. That would skip the non-matching messages
+                // for good, although a later change of the filter could make them match.
+                //
+                // Idle means that two searches in a row found nothing, and no new pull began to wait between them.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;

@@ -1,6 +1,7 @@
-//! Records the first join of each *awaited* node: a node that was left out when the cluster was formed. An awaited node
-//! is admitted without an operator's request. That must apply only to its first join, or the node would rejoin by
-//! itself after being removed.
+//! Records the first join of each *awaited* node: a node that was left out when the cluster was formed.
+//!
+//! An awaited node may join without an operator's request, but only once. Otherwise it would rejoin by itself after
+//! being removed.
 
 use std::{sync::Arc, time::Duration};
 

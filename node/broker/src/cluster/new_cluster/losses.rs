@@ -39,7 +39,8 @@ impl Losses {
             let entries = log.read(next, last + 1, APPEND_BYTES)?;
             next = entries.last().context("the log ends early")?.index + 1;
             for stored in entries {
-                // Catch panics. The operator may be giving these entries up because decoding them crashes the nodes.
+                // Catch panics, because the operator may be discarding these entries precisely because decoding them
+                // crashes the nodes.
                 match std::panic::catch_unwind(|| Change::decode(&Entry::decode(stored.bytes)?)) {
                     Ok(Ok(Change::Records(batch))) => {
                         batch.records.into_iter().for_each(|record| losses.add(record));

@@ -52,8 +52,8 @@ impl Replica {
         self.with_address(place).await
     }
 
-    /// Returns the start position for reading the records that are newer than the Lamport time `lamport`. If retention
-    /// has deleted some of these records, starts at the oldest remaining record, where `place_after` would fail.
+    /// Returns the start position for reading the records that are newer than the Lamport time `lamport`. Unlike
+    /// `place_after`, does not fail if retention has deleted some of them, but starts at the oldest remaining record.
     pub(crate) async fn place_after_or_oldest(
         &self,
         pattern: &Pattern,
@@ -67,13 +67,13 @@ impl Replica {
         .await
     }
 
-    /// Sets `place.next_index`, so that a read from that log address finds every record newer than `place.lamport`.
+    /// Sets `place.next_index` to a log index from which a read finds every record newer than `place.lamport`.
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // Records that are older than the log's first remaining entry exist only in chunk files, so search for them
-        // there. Look up the log's start only after `entry_after` has returned, because old entries can be deleted
-        // during that call.
+        // Records that are older than the log's first remaining entry exist only in chunk files, so search there.
+        //
+        // Look up the log's start after the call to `entry_after`, because old entries can be deleted during that call.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
             place.next_index = older.map_or(0, |older| older.log_id.index);

@@ -1,8 +1,7 @@
-//! Moves the markers that say how far people have read their conversations.
+//! Moves read markers, which say how far a person has read in a conversation.
 //!
-//! A marker is a record of [`MARKERS_TOPIC`]. Its key is `<side> <topic>`, where the side (0 or 1) says which of the
-//! conversation's two people it belongs to. Its body is `<origin> <offset>`. The origin changes when the topic's
-//! offsets restart.
+//! A marker is a record of [`MARKERS_TOPIC`]. Its key is `<side> <topic>`, where the side (0 or 1) picks one of the
+//! conversation's two people. Its body is `<origin> <offset>`. The origin changes when the topic's offsets restart.
 
 use std::collections::BTreeMap;
 

@@ -69,8 +69,8 @@ impl Profile {
     }
 }
 
-/// Reads the file whose path is in the environment variable `named_by`, or else the file `in_home` in the home folder. A
-/// missing file counts as empty.
+/// Reads the file that the environment variable `named_by` points to. If the variable is unset, reads `in_home`, a path
+/// in the home folder. A missing file counts as empty.
 fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
     let named = first_env_value(&[named_by]).map(PathBuf::from);
     let Some(path) = named.clone().or_else(|| Some(env::home_dir()?.join(in_home))) else {

@@ -1,8 +1,7 @@
-//! A *mark* records how far the import of one topic has come. It is stored under the hash of the topic's first record
-//! in the input.
+//! Saves how far the import of a topic has come. The saved progress is called a *mark*.
 //!
-//! A later export of the same topic can begin with a different record, so that hash would not find the mark. The newest
-//! mark is therefore also stored under a key derived from the topic's name.
+//! A mark's key is the hash of the topic's first record in the input. But a later export of the same topic can begin
+//! with a different record. So the newest mark is also stored under a key derived from the topic's name.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -47,8 +46,8 @@ pub(super) struct TopicImport {
     keys: [String; 2],
     first: Line,
     last: Line,
-    /// Set while the input is skipped up to and including this record: the last one that an earlier import stored, from
-    /// an older export.
+    /// The last record that an earlier import of an older export has stored. While this is set, the input is skipped up
+    /// to and including that record.
     awaited: Option<Line>,
     /// The offset of the record that stores this import's progress, or 0 if there is none.
     pub(super) mark_offset: u64,
@@ -116,9 +115,9 @@ impl TopicImport {
         };
 
         let is_purged = match oldest {
-            // Even the topic's oldest record can be newer than the saved progress (`mark`). Then either the topic was
-            // purged, or every imported key has got a newer value. Only a purge moves the topic's start offset up to
-            // the oldest record.
+            // An oldest record that is newer than the saved progress (`mark`) does not prove a purge: every imported
+            // key might have got a newer value instead. So also check the topic's start offset, which only a purge
+            // moves up to the oldest record.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client

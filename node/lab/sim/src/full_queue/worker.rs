@@ -52,8 +52,8 @@ enum PlannedOutcome {
     Fails,
     Rejected,
     Deferred,
-    /// The job takes longer than its deadline. The worker loop extends the deadline, but a worker that pulls lets the
-    /// job time out.
+    /// The job runs past its deadline. A worker that uses the worker loop extends the deadline. A worker that pulls
+    /// jobs lets the job time out.
     Slow,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct WorkerRun {
     seen: Mutex<BTreeSet<u64>>,
     /// The offsets of the deferred jobs, which wait for the operator.
     deferred: Mutex<BTreeSet<u64>>,
-    /// The start time of each job's last attempt, by job id. Contains only attempts that were meant to succeed.
+    /// When each job's last attempt started, by job id. Only attempts that were planned to succeed are recorded.
     succeeded: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -173,8 +173,8 @@ impl WorkerRun {
         }
     }
 
-    /// Keeps causing log writes without ending any job, and never returns. It either fails every attempt with a long
-    /// error text, or reconnects a member again and again.
+    /// Keeps the log growing without finishing any job, and never returns. It picks one of two ways: fail every attempt
+    /// with a long error text, or reconnect a member again and again.
     pub(super) async fn write_without_progress(&self) {
         const WRITE_INTERVAL: Duration = Duration::from_millis(20);
         if self.dice.permille(500) {

@@ -44,7 +44,7 @@ pub(super) struct Measured {
 
 struct Round<'a> {
     processor_time: &'a dyn Fn() -> Duration,
-    /// Message counts: `few` for a job that has one message in flight, and `many` for a job that has many in flight.
+    /// How many messages a workload sends: `few` if it sends one at a time, and `many` if it has many in flight.
     few: u64,
     many: u64,
     measured: Vec<Measured>,

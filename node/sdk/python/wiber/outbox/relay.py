@@ -168,9 +168,7 @@ class Relay:
 
 
 class _Mover:
-    """Moves rows from the outbox to the cluster, in batches. After a failure, the relay starts over with a new
-    one.
-    """
+    """Moves rows from the outbox to the cluster, in batches. After a failure, the relay creates a new `_Mover`."""
 
     def __init__(self, database: Database, client: Client, keep_ms: int, interval: float, reports: Reports) -> None:
         self._database, self._cluster, self._reports = database, client._cluster, reports
@@ -259,9 +257,8 @@ class _Mover:
     def _select(self) -> list[Row]:
         self._queue_retry_at = {queue: until for queue, until in self._queue_retry_at.items() if until > threads.now()}
         held = f" and queue not in ({', '.join('?' * len(self._queue_retry_at))})" if self._queue_retry_at else ""
-        # Pass the limit as a subquery to hide it from the query planner, which then follows the index instead of
-        # sorting. With a visible limit the planner chooses badly, because the table's statistics never anticipate a
-        # backlog.
+        # Hide the limit from the query planner in a subquery, so that it uses the index instead of sorting. If it sees
+        # the limit, it chooses badly, because the table's statistics do not reflect a sudden backlog.
         oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit (select {self._limit})"
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
@@ -270,7 +267,7 @@ class _Mover:
         ids = set[str]()
         for at, row in enumerate(rows):
             # End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot
-            # contain the same id twice, and the `--expect` check ignores earlier jobs in the same batch.
+            # contain the same id twice, and `--expect` would not see the earlier jobs of its own batch.
             if at and (row.job_id in ids or " --expect" in row.options or not row.is_sound()):
                 self._limit = at
                 return rows[:at]

@@ -68,9 +68,8 @@ impl Consumers {
         });
     }
 
-    /// Protects dead-letter topics from the cluster's retention while pending jobs need their letters, and ends the
-    /// protection afterwards. Skips topics with settings of their own. `expired` is the log entry up to which retention
-    /// has deleted.
+    /// Exempts a dead-letter topic from the cluster's retention for as long as pending jobs need its records. Skips
+    /// topics with settings of their own. Retention has so far deleted up to the log index `expired`.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.changed_pins) {
             let Some(topic) = topics.existing(&name) else {

@@ -204,10 +204,11 @@ impl Consumers {
 
     /// Handles a worker's request to extend the deadline of a cancelled job.
     ///
-    /// The request is granted, because the job must keep its key and its unique name while its handler is still
+    /// The request is granted, because the job's key and unique name must stay locked while its handler is still
     /// running.
     ///
-    /// Before log format 6, the request extends only the jobs that the worker received after the cancelled one.
+    /// Before log format 6, the cancelled job's own deadline is not extended, only those of the jobs that the worker
+    /// received after it.
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self
             .get(key)
@@ -224,10 +225,10 @@ impl Consumers {
         }
     }
 
-    /// Extends the deadlines of a member's other jobs when it answers a delivery that has already timed out.
+    /// Gives a member more time for its other jobs when it answers a delivery that has already timed out.
     ///
-    /// A late answer shows that the member is still working through timed-out deliveries. Their redeliveries wait
-    /// behind them in the member's buffer. If the redeliveries timed out as well, the member would never catch up.
+    /// The member is evidently still working through old deliveries, while their redeliveries wait in its buffer. If
+    /// those timed out as well, the member would never catch up.
     fn extend_after_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending().get(&receipt.offset)?.holder;
@@ -276,8 +277,8 @@ impl Consumers {
         (WorkOutcome::Done(timeout_ms), is_done)
     }
 
-    /// Records in a job's history that the job has published a record. `job` is the job's offset, and `topic` and
-    /// `offset` locate the published record.
+    /// Adds to a job's history that the job has published the record at `offset` of `topic`. `job` is the job's own
+    /// offset.
     pub(crate) fn remember_result(
         &mut self,
         key: &Key,
@@ -307,8 +308,8 @@ impl Consumers {
         self.wake_quiet_ledgers(record, env.topics);
     }
 
-    /// Resumes counting ended jobs for each idle consumer whose filter matches `record`. The consumer's counter (its
-    /// ledger) continues from `record`. Call this before the record is stored.
+    /// Wakes the counter of ended jobs (the ledger) in each idle consumer whose filter matches `record`. Counting
+    /// resumes at `record`. Call this before the record is stored.
     fn wake_quiet_ledgers(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {

@@ -43,10 +43,10 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// How many attempts a pulled job must have had before a timeout can make it run alone on a worker.
+/// A pulled job needs at least this many attempts before it can be isolated (run alone on a worker).
 ///
-/// If a pulling worker crashes, the cluster sees only a timeout. So a job whose second-to-last attempt times out is
-/// suspected of crashing its workers, and its last attempt runs alone.
+/// If a pulling worker crashes, the cluster sees only a timeout. So if a job's second-to-last attempt times out, the
+/// job is suspected of crashing its workers, and its last attempt runs alone.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -69,9 +69,9 @@ impl Consumer {
             if extends && !self.format_rules.holder_keeps_other_jobs() {
                 self.remove_frozen_member(number, context);
             } else if was_alone && !is_pull && !extends {
-                // An isolated job has timed out at this member. The member might be waiting to collect a full batch of
-                // jobs before it answers. Isolated jobs are delivered alone, so that batch would never fill. Therefore
-                // end the isolation of all waiting jobs.
+                // This job was isolated (delivered alone), and has timed out. The member might answer only once it has
+                // a full batch of jobs, which never happens while jobs come alone. So end the isolation of all waiting
+                // jobs.
                 while let Some(offset) = self.pending().first_due(WaitReason::Alone, u64::MAX) {
                     self.apply_transition(offset, Transition::Cleared, context);
                 }
@@ -95,11 +95,10 @@ impl Consumer {
         self.remove_holder(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the expired deadlines of jobs that the search for jobs to deliver never visits. That is why it runs
-    /// after every change of a consumer.
+    /// Handles the expired deadlines of jobs that are assigned to no member or pull request: those that are cancelled,
+    /// deleted, or in `PendingPlace::Watched`.
     ///
-    /// These jobs are assigned to no member or pull request. They are either cancelled, deleted, or in
-    /// `PendingPlace::Watched`.
+    /// Runs after every change of a consumer, because the search for jobs to deliver never visits these jobs.
     pub(super) fn expire_unheld_jobs(&mut self, context: &Context<'_>) {
         self.expire_watched_jobs(context);
         self.end_cancelled_or_deleted(context);
@@ -134,8 +133,8 @@ impl Consumer {
         }
     }
 
-    /// Ends the attempt of an overdue job that is not assigned to any member or pull request, if the job still counts
-    /// as running.
+    /// Ends the attempt of an overdue job, if the job still counts as running. Only for a job that is no longer
+    /// assigned to a group member or a pull request.
     pub(crate) fn end_overdue(&mut self, offset: u64, context: &Context<'_>) {
         if self.pending()[&offset].is_at_worker() {
             self.apply_transition(offset, Transition::Overdue, context);

@@ -76,8 +76,8 @@ impl Row {
         }
     }
 
-    /// Returns the row's three time series, up to `date_ms` plus one more bucket. The caller's clock can be slightly
-    /// behind, so the newest events could already be in that extra bucket.
+    /// Returns the row's three time series, up to the bucket after the one for `date_ms`. The extra bucket is included
+    /// because the caller's clock can be slightly behind.
     pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {
         std::array::from_fn(|at| {
             let (length_ms, most) = FIGURE_SERIES[at];

@@ -226,8 +226,8 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     };
     let leader = cluster.wait_for_leader();
     slow_disks(5_000);
-    // The delivery must time out. One slow flush is not enough, because it lasts only as long as the timeout. So start
-    // another flush first, and the delivery then has to wait for two flushes.
+    // The delivery must time out, but one slow flush lasts only as long as the timeout. So start another flush first,
+    // to make the delivery wait for two.
     let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
     wait_for("the leader flushes", TIMEOUT, || {
         let status = cluster.status(leader)?;

@@ -197,9 +197,8 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
     cluster.set_cut(old, 1);
     assert_eq!(next_delivery(&mut heir), (1, 2));
     cluster.set_cut(old, 0);
-    // Wait until everything that the old leader has decided is applied. To detect that, join the group at the old
-    // leader and leave at once. The leave is committed after those decisions, so they are applied once the member is
-    // gone.
+    // Wait until all decisions of the old leader are applied. To detect that, join the group at the old leader and
+    // leave at once. Leaving is committed after those decisions, so once the member is gone, they are applied.
     drop(wait_for("a member at the old leader", TIMEOUT, || {
         let mut conn = cluster.conn(old);
         conn.try_ask("SUBSCRIBE t --group g")

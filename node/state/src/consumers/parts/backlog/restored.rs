@@ -93,8 +93,8 @@ impl RestoredJobs {
         Ok(())
     }
 
-    /// Adds a job. If it has a key, the job either takes that key's lock or joins the queue for it. Returns `None` if
-    /// the job is at a worker, or conflicts with the jobs and locks received so far.
+    /// Adds a job. A job with a key takes that key's lock, or waits in line for it. Returns `None` if a worker has the
+    /// job, or if the job conflicts with the jobs and locks received so far.
     fn add_job(&mut self, offset: u64, job: PendingJob) -> Option<()> {
         (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
         match (&job.key, job.place) {

@@ -21,8 +21,8 @@ use crate::{
     consumers::{context::Context, job::PendingJob, key::Key},
 };
 
-/// Bounds for the length of a consumer's two lists of history events, `plain` and `failed`. A list's limit is
-/// [`CLUSTER_STEP_BUDGET`] divided by the number of consumers, clamped to `FEWEST_STEPS..=MOST_STEPS`.
+/// Lower and upper bound for the capacity of each of a consumer's two history lists. Within these bounds, the capacity
+/// is [`CLUSTER_STEP_BUDGET`] divided by the number of consumers.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
 const CLUSTER_STEP_BUDGET: usize = 32_768;

@@ -16,7 +16,8 @@ pub struct SearchCandidate {
     pub serial: u64,
     /// The job's enqueue time. For a job that was delayed, the end of its delay.
     pub at_ms: Option<i64>,
-    /// Whether the job must be loaded and tested even if its `records` lack the search text.
+    /// Whether the job could match even if the search text is not in `records`. Such a job must be loaded in full and
+    /// tested.
     pub is_suspect: bool,
     /// The records in which to look for the search text, each as `(index into the topics, offset)`. See
     /// [`SearchCandidate::topics`].
@@ -63,10 +64,11 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..SearchCandidate::default()
             };
-            // List the job's records, so that the text can be searched without loading the whole job. That is not
-            // possible for delayed jobs, jobs with a dead letter, and unfinished jobs with errors: some of their texts
-            // are stored outside `SearchCandidate::topics`. For these, `is_suspect` stays set, so the second pass loads
-            // them in full.
+            // List the job's records, so that the text can be searched without loading the whole job.
+            //
+            // This does not work for delayed jobs, jobs with a dead letter, or unfinished jobs with errors, because
+            // some of their texts are stored elsewhere. They keep `is_suspect` set, so the second pass loads them in
+            // full.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && candidate.is_suspect
                 && filter.find.is_some()

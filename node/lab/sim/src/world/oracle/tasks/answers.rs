@@ -24,7 +24,8 @@ pub(crate) struct SeenAttempt {
     /// The number in the receipt.
     pub delivery: u64,
     pub attempt: u64,
-    /// The worker's name. `None` if the worker may have joined before the cluster began to store worker names.
+    /// The worker's name. `None` if the cluster might not know it, because the worker could have joined before names
+    /// were stored.
     pub worker: Option<String>,
     /// The outcome that the worker sent. `text` is the result or the error. The answer can be lost before it reaches a
     /// node.
@@ -37,7 +38,7 @@ pub(crate) struct SeenAttempt {
 pub(crate) enum RequestKind {
     Record,
     End,
-    /// A wait for the job's end that may begin before the job is stored.
+    /// A request that waits for the job to end. It may be sent before the job is stored.
     EndAhead,
 }
 

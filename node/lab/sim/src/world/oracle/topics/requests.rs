@@ -38,8 +38,8 @@ impl Oracle {
     /// Notes that a client is about to send a request for the first time.
     pub fn register_request(&self, world: &World, records: &[Record]) {
         let asked = &mut self.0.lock().requests.asked;
-        // Also register each delayed record under its own id, because the leader's later copy of it is looked up by
-        // that id.
+        // Also register each delayed record under its own id. When the delay ends, the leader appends a copy of the
+        // record, and the oracle looks up that copy by its id.
         let delayed = records[1..]
             .chunks(1)
             .filter(|part| part[0].extras().delay.is_some());
@@ -349,8 +349,8 @@ impl Topic {
         (expected != value).then(|| format!("ERR key_mismatch {value}"))
     }
 
-    /// Returns whether the last of `records` fits into the topic after the others. Ignores `keep_per_key`, because no
-    /// simulated topic has that setting and also refuses new records when full.
+    /// Returns whether the last of `records` fits into the topic after the others. Ignores `keep_per_key`, because the
+    /// simulation never sets it on a topic that refuses new records when full.
     fn has_room(&self, records: &[&Record]) -> bool {
         let TopicPolicy {
             max_bytes,
