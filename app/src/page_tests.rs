@@ -109,9 +109,8 @@ impl ClusterService for FakeService {
 
 /// Renders the page at `path`. Returns the HTML that a browser without wasm receives.
 async fn page(path: &str, nodes: &[NodeView]) -> String {
-    // List the routes for a side effect: Leptos then spawns its tasks on tokio, as on the real server. Do this only
-    // once. While Leptos lists routes, it loads no resources anywhere in the process, so another test that renders a
-    // page at that time would wait forever.
+    // Listing the routes makes Leptos spawn its tasks on tokio, as on the real server. Do it only once: during the
+    // listing, Leptos loads no resources in the whole process, so a concurrent test would wait forever for its page.
     static ROUTES_LISTED: std::sync::Once = std::sync::Once::new();
     ROUTES_LISTED.call_once(|| drop(leptos_axum::generate_route_list(App)));
     let service: Arc<dyn ClusterService> = FakeService::with_nodes(nodes);

@@ -36,7 +36,7 @@ pub struct Clients {
     node: Session,
     pace: Mutex<subscription::pace::Pace>,
     turns: tokio::sync::Semaphore,
-    /// `messages` formats and caches the record lines for `SUB`, and `records` those for `SUBSCRIBE`.
+    /// Formats and caches the record lines for `SUB`. The next field, `records`, does the same for `SUBSCRIBE`.
     messages: Renderer,
     records: Renderer,
     lag_records: u64,

@@ -107,7 +107,8 @@ impl BatchMessage {
     }
 }
 
-/// A stored result of a job. Repeating the request that finishes the job returns the same values.
+/// A message that was stored as a result of the job. If the request to finish the job is repeated, it returns the same
+/// values.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StoredResult {
     id: String,

@@ -26,8 +26,8 @@ impl OwnCluster {
     }
 }
 
-/// Returns the running members, the leader first. For a node that belongs to another cluster, the list has an error
-/// instead.
+/// Returns the running members, with the leader first. An error takes the place of each node that belongs to another
+/// cluster.
 pub(crate) fn members_from_leader(view: &ClusterView) -> Vec<Result<NodeSpec, ServiceError>> {
     let members = view.nodes.iter().filter(|node| node.takes_part());
     let mut members: Vec<_> = members.map(NodeView::spec).collect();

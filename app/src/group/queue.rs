@@ -157,8 +157,8 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             |queue| QueueRow::new(queue, None).counts,
         )
     });
-    // Choose the default job state. A queue in trouble lists its most relevant state. A healthy queue lists its newest
-    // jobs in all states.
+    // Choose which jobs to list by default: those in the most relevant state if the queue is in trouble, and otherwise
+    // the newest jobs in any state.
     let usual = untrack(|| {
         let telling = group.read(|_, group| {
             group

@@ -1,5 +1,5 @@
-//! Formats the cells of the table of measured offsets. Each cell shows one node's measurement of another node's clock.
-//! Pure.
+//! Pure functions that format the cells of the table of clock offsets. Each cell shows one node's measurement of
+//! another node's clock.
 
 use wiber_api::{
     node_state::Colour,

@@ -294,8 +294,8 @@ impl Output {
 /// Reports connection failures on stderr. Each node is reported only once between two successful connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReport {
-    /// The failures reported since the last successful connection, as `(node name, whether the node is in another
-    /// cluster)`. The flag lets "wrong cluster" be reported even after another failure of the same node.
+    /// The failures reported since the last successful connection, so that they are not repeated. Each node can have
+    /// two: "wrong cluster" (`true`), and any other failure (`false`).
     reported: BTreeSet<(String, bool)>,
 }
 

@@ -85,7 +85,7 @@ pub async fn delete(client: &Client, queue: &str, dead_topic: &str) -> Result<()
         topic: dead_topic.to_owned(),
         reason,
     };
-    // Check first that the topic exists. A user may have the right to delete the queue, but not that topic.
+    // Delete the dead-letter topic only if it exists, because the user might lack the right to delete it.
     let found = client.topic(dead_topic).await;
     if found.map_err(|error| left(error.to_string()))?.is_some() {
         let deleted = client.change_topic(&deletion(dead_topic)).await;

@@ -124,10 +124,10 @@ pub struct JobQuery {
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
     pub after: u64,
-    /// If set, lists only dead jobs, in their order in the dead-letter topic, starting after this offset of that topic.
-    /// For the next page, pass [`JobList::next_after`].
+    /// If set, pages through the dead jobs in the order of the dead-letter topic, and ignores `state` and `after`. The
+    /// page starts after this offset of that topic. For the next page, pass [`JobList::next_after`].
     ///
-    /// `state` and `after` are then ignored. This listing also finds jobs that died before log format 4.
+    /// This also finds jobs that died before log format 4.
     pub after_letter: Option<u64>,
     /// Only the jobs whose id, key, error or body contains this text, ignoring ASCII case. With this filter, a page can
     /// be short or empty even though more pages follow.
@@ -189,8 +189,8 @@ pub struct ListedJob {
     pub attempt: u64,
     /// The last error that a worker has reported.
     pub error: Option<String>,
-    /// The line of the job's full error text that names the cause. Present only if it names the cause better than
-    /// `error`, which can be truncated.
+    /// The line of the job's full error text that names the cause. Absent if `error`, which can be truncated, already
+    /// says as much.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
@@ -266,7 +266,7 @@ pub struct Queue {
     pub counts: JobCounts,
     /// The number of delayed jobs.
     pub scheduled: u64,
-    /// The number of connected workers. All workers that have recently pulled jobs count as one together.
+    /// The number of connected workers. If any workers have recently pulled jobs, they add just 1 to this number.
     pub workers: u64,
     /// The retention mode of the queue's topic. Done jobs are deleted only if this is `done`.
     pub retention: Retention,
@@ -276,8 +276,8 @@ pub struct Queue {
     /// Whether this declaration has created the queue.
     #[serde(default)]
     pub created: bool,
-    /// A notice for the user. Present in two cases: the queue uses a topic that existed before it and that keeps done
-    /// jobs, or a deleted queue of the same name has left dead jobs behind.
+    /// A notice for the user, in either of two cases. The queue has taken over an existing topic, which keeps done
+    /// jobs. Or a deleted queue of the same name has left dead jobs behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
     /// The time until which a `defer` holds back the whole queue, in milliseconds since the Unix epoch. Absent if the

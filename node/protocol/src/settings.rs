@@ -67,8 +67,9 @@ pub struct Field {
     /// Whether changing this group setting requires the `manage` right. Changing a topic setting always requires that
     /// right.
     pub needs_manage: bool,
-    /// `label` is the setting's label in the dashboard. If it is empty, the dashboard shows `option`. `placeholder` is
-    /// the text shown in the empty input field.
+    /// The setting's label in the dashboard. If it is empty, the dashboard shows `option`.
+    ///
+    /// The next field, `placeholder`, is the text shown in the empty input field.
     pub label: &'static str,
     pub placeholder: &'static str,
 }

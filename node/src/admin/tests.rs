@@ -374,8 +374,8 @@ async fn the_number_of_listeners_is_limited_and_places_become_free_again() {
     assert_eq!(served.get("/events").await.0, 503);
     assert_eq!(served.get("/healthz").await.0, 200);
     drop(listeners);
-    // The node frees the places of the dropped listeners only when it next writes to them. So keep changing the status,
-    // which causes such writes, until a new listener is accepted.
+    // The node notices a dropped listener only when it next writes to it. So cause writes by changing the status, until
+    // a new listener is accepted.
     let mut events = served.events().await;
     while events.next().await.is_none() {
         served.node.change(|status| status.uptime_ms += 1);

@@ -1,7 +1,7 @@
 //! All topics by name. Every change uses [`Topics::edit`], which keeps the totals and the timers up to date. So nothing
 //! has to poll the topics, and an idle topic costs no work.
 //!
-//! A *released result* is a job's result that is stored in the topic `results.<queue>`.
+//! In this module, a job's result is called *released* if it is stored in the topic `results.<queue>`.
 
 mod changes;
 mod expiry;

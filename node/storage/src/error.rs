@@ -91,8 +91,8 @@ pub(crate) fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenErr
 }
 
 impl HeaderError {
-    /// Separates recoverable errors from fatal ones. Returns the mismatch for a damaged or incomplete header. Returns
-    /// an `OpenError` for an intact header that has another version, or belongs to another cluster or group.
+    /// Returns `Ok` if the header is only damaged or incomplete, which is recoverable. Returns `Err` if it is intact,
+    /// but has another version or belongs to another cluster or group.
     pub(crate) fn into_torn(self, file: &Path, expected: Stamp) -> Result<Mismatch, OpenError> {
         match self {
             Self::Torn(mismatch) => Ok(mismatch),

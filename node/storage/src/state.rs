@@ -161,9 +161,8 @@ impl State {
     /// Moves the start of the log after `index`. Returns `false` if the log already starts there or later.
     pub(crate) fn purge(&mut self, term: u64, index: u64) -> bool {
         let first_index = index + 1;
-        // Skip a purge that does not move the log's start. The exception is the first purge of a log that already
-        // starts at `first_index`: the log does not know the term of the entry before its start yet, so `term` must be
-        // stored.
+        // Skip a purge that does not move the log's start, unless it is the first purge at that start. That one is
+        // needed to store `term`, the term of the entry before the start.
         if first_index < self.first_index || (first_index == self.first_index && self.purged.is_some()) {
             return false;
         }

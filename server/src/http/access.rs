@@ -43,8 +43,8 @@ use crate::{
 
 pub(super) use self::restricted::provide_service;
 
-/// A request extension that signals a successful login. The signal is the cancellation of the `CancellationToken`. It
-/// fires as soon as any request on the same connection presents valid credentials.
+/// A request extension that signals a successful login. Its token is cancelled as soon as any request on the same
+/// connection presents valid credentials.
 #[derive(Clone)]
 pub(crate) struct Authenticated(pub(crate) CancellationToken);
 
@@ -155,8 +155,8 @@ pub(super) async fn check(
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }
-            // If a browser's cookie holds the token itself, as earlier versions stored it, replace the cookie with a
-            // session.
+            // Earlier versions stored the access token itself in the browser's cookie. Replace such a cookie with a
+            // session cookie.
             let is_browser = accepts_html(&request) && !request.headers().contains_key(header::AUTHORIZATION);
             let old = login
                 .sent
@@ -239,9 +239,10 @@ fn role_of(place: &RequestOrigin, grant: Option<&Grant>, has_token: bool) -> Res
     }
 }
 
-/// Returns whether to answer with an HTML page. `Accept: text/html` alone does not prove that the client is a browser:
-/// some HTTP libraries, such as Java's, send it together with `*/*` by default. Under `/api/`, the client counts as a
-/// script if it accepts `*/*` but not XHTML, or if it sends a JSON body.
+/// Returns whether to answer with an HTML page, which requires `Accept: text/html`.
+///
+/// Some HTTP libraries, such as Java's, send that by default. So under `/api/`, two kinds of clients get no HTML: those
+/// that send a JSON body, and those that accept `*/*` but not XHTML.
 pub(super) fn accepts_html(request: &Request) -> bool {
     let has = |name, text| {
         request

@@ -39,8 +39,8 @@ pub(super) fn redact_job(role: UserRole, job: JobRecord) -> JobRecord {
         (shown.queue, shown.serial, shown.position) = (parent.queue, parent.serial, parent.position);
         shown
     });
-    // Remove the child's id from the sentence, because it is the only user data there. An id has no spaces, so it ends
-    // at the next space.
+    // Remove the child job's id from the text `held_up`, which contains no other user data. The id ends at the next
+    // space.
     shown.held_up = job
         .held_up
         .and_then(|text| match text.strip_prefix("the child ") {

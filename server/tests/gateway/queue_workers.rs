@@ -140,7 +140,8 @@ fn open_jobs(home: &TestGateway, queue: &str) -> Value {
 fn a_purge_cancels_dead_and_delayed_jobs_unless_it_would_hit_more_than_was_meant() {
     let home = &real_node("");
     fill(home, "q");
-    // A topic's purge takes a key. Ignoring it here would cancel the jobs of all keys.
+    // Unlike a topic's purge, a queue's purge takes no key. It must refuse one, because ignoring it would cancel the
+    // jobs of all keys.
     post(home, "purge", &json!({"key": "ada"}), 422);
     call(home, "PUT /api/groups/q/audit", "{}", 200);
     for request in ["POST /api/queues/q/purge", "DELETE /api/queues/q"] {

@@ -173,8 +173,8 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
             .to_string()
             .replace('\u{a0}', " ")
     };
-    // Wait until the node has checked the group's health once. The first check attributes all lost records to the time
-    // before the node started, so the test must not lose any before then.
+    // Wait for the node's first check of the group's health. It would treat any record lost until then as lost before
+    // the node started.
     wait_for("no worker", TIMEOUT, || {
         home.cluster
             .get(0, "/progress")

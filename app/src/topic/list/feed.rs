@@ -26,8 +26,8 @@ use crate::{
 };
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
-/// The pause before the next request, if the last request skipped messages or made the gateway read [`HEAVY_BYTES`] or
-/// more.
+/// The longer pause between polls. It follows a poll that skipped messages, or that made the gateway read at least
+/// [`HEAVY_BYTES`].
 const LONG_POLL_PAUSE: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
 /// The pause between polls after a poll had to skip at least [`FLOOD_MESSAGES`] messages. When messages arrive that
@@ -58,8 +58,8 @@ pub(crate) struct Feed {
     pub(super) is_resting: RwSignal<bool>,
     /// The offset where the next check for deleted messages starts. Rows from this offset on can be out of date.
     pub(super) unchecked: RwSignal<Option<u64>>,
-    /// How many offsets the list jumped over to reach the newest messages, in the last `Tail` request that returned
-    /// any.
+    /// How many offsets the list skipped to reach the newest messages. Set by each `Tail` request that returns
+    /// messages.
     pub(super) skipped: RwSignal<u64>,
     /// Whether the last answer came from a node's local state, without confirmation by a majority.
     pub(super) is_local: RwSignal<bool>,

@@ -47,8 +47,8 @@ pub(crate) struct LocalMembers {
     by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
-    /// Counts the changes that have left `posted`, either committed or dropped. Update it only while `posted` is
-    /// locked.
+    /// Counts the changes that were removed from the queue `posted`, because they were committed or dropped. Update it
+    /// only while `posted` is locked.
     settled: watch::Sender<usize>,
 }
 

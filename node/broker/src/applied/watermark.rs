@@ -133,8 +133,8 @@ impl Watermarks {
         }
     }
 
-    /// Wakes the readers that watch a person, if the entry could have changed that person's conversations or read
-    /// markers.
+    /// Wakes the readers that follow a person's conversations, if the log entry could have changed those conversations
+    /// or their read markers.
     pub(crate) fn notify_people(
         &self,
         log_index: u64,
@@ -183,11 +183,11 @@ impl Watermarks {
             .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
     }
 
-    /// Like [`Self::watch_applied`], but for background tasks, because waking those for every entry would slow each
-    /// commit.
+    /// Like [`Self::watch_applied`], but skips the entries that do not concern background tasks. Waking those tasks for
+    /// every entry would slow each commit.
     ///
-    /// Notifies only if an entry has changed a stream or NATS consumer, or if work is waiting: a dead letter, a task
-    /// for the leader, or a push consumer.
+    /// Notifies only if a stream or NATS consumer has changed, or if there is work to do for a dead letter, a push
+    /// consumer or the leader.
     pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
         self.background_work.subscribe()
     }

@@ -1,9 +1,8 @@
-//! Describes the groups and the NATS consumers for listings, metrics and the dashboard. Each consumer is described by a
-//! `GroupLine`, its *line*.
+//! Describes the groups and the NATS consumers for listings, metrics and the dashboard, with one `GroupLine` each.
 //!
 //! Computing the lag of a consumer with a filter needs a search, and there can be 100,000 consumers. So a task on every
-//! node keeps a cached *summary* of the consumers. The status and the listings read that summary. Groups without a
-//! filter need no search, so listings read them directly from the state.
+//! node caches the descriptions in a *summary*, which the status and the listings read. For groups without a filter,
+//! listings bypass the cache.
 
 use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
 
@@ -37,8 +36,7 @@ const PAUSE_FACTOR: u32 = 50;
 const MAX_IN_STATUS: usize = 2_000;
 /// Maximum number of consumers that are visited under one lock of the state.
 const CONSUMERS_PER_LOCK: usize = 512;
-/// A listing recounts the lag of at most this many groups with filters. Further groups show the lag from the last
-/// summary.
+/// A listing computes a fresh lag for at most this many groups with filters. Further groups show their cached lag.
 const MAX_RECOUNTS_PER_LISTING: usize = 16;
 /// Maximum number of cancelled jobs that a group's report lists. The report lists them because they would otherwise
 /// look done or undelivered.
@@ -132,7 +130,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Cons
 /// Prepares the `Backlog` of a consumer, but leaves its `count` at 0. The caller must count the records from the offset
 /// `Backlog::first` on. `known` is the result of the previous count.
 fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
-    // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
+    // Skip the records that the previous count has skipped, unless the consumer has been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
     Backlog {
         revision: consumer.revision,
@@ -153,8 +151,8 @@ fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backl
 type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
-    /// Visits up to `CONSUMERS_PER_LOCK` consumers. Stops early when `continues` returns false for a consumer's topic.
-    /// Returns `(consumers that pass is_wanted, start of the next step)`.
+    /// Visits up to `CONSUMERS_PER_LOCK` consumers, but stops at the first whose topic fails `continues`. Returns those
+    /// that pass `is_wanted`, and the `from` for the next call.
     fn visit_next_consumers(
         &self,
         from: Bound<&Key>,

@@ -27,8 +27,8 @@ const GRACE_PERIOD_MS: u64 = 30_000;
 /// A group counts as behind only if a job has waited at least this long. A job counts as hung only if it has run at
 /// least this long.
 const MIN_OVERDUE_MS: u64 = 60_000;
-/// The run time after which a job counts as hung, while the usual run time is still unknown and no other job waits.
-/// It replaces `MIN_OVERDUE_MS` in that case.
+/// Replaces `MIN_OVERDUE_MS` as the run time after which a job counts as hung, if the usual run time is still unknown
+/// and no other job is waiting.
 const FIRST_RUN_LIMIT_MS: u64 = 300_000;
 /// Raises the time limit for groups with slow jobs. A job is overdue after waiting or running for `HUNG_FACTOR` × the
 /// usual run time, or for `MIN_OVERDUE_MS` if that is longer.
@@ -90,9 +90,8 @@ pub(crate) struct GroupSample {
     pub undismissed_lost: u64,
     /// The offset of the oldest open job.
     pub oldest: u64,
-    /// `oldest_ms` is the age of the oldest open job. `waited_ms` is how long the most recently started job
-    /// ([`ProgressFigures::newest_start`]) waited before it started. Both need the job's record, so they are `None` if
-    /// it was not read in this round.
+    /// The age of the oldest open job. The next field, `waited_ms`, is how long the job that started last had to wait.
+    /// Each is `None` if that job's record was not read in this round.
     pub oldest_ms: Option<u64>,
     pub waited_ms: Option<u64>,
 }
@@ -144,8 +143,8 @@ pub(crate) struct RatesAndTimers {
     long: DecayingSums,
     /// The same decaying counts of attempts as in `long`, except that these are reset when the group has recovered.
     judged: DecayingSums,
-    /// How often jobs fail for the first time: `(time of the last sample that showed a first failure, moving average of
-    /// the milliseconds between such samples)`.
+    /// Tracks how often a job fails that had not failed before: `(time of the last sample with such a failure, moving
+    /// average of the milliseconds between such samples)`.
     new_failures: Option<(Instant, u64)>,
     /// The start times of three periods. Since `stalled_since`, jobs have been open but none has succeeded. Since
     /// `waiting_since`, jobs have been waiting. Since `idle_since`, jobs could have started but none has.
@@ -171,8 +170,8 @@ pub(crate) struct RatesAndTimers {
     /// When a rate limit last held jobs back. This is remembered because a single sample can miss the limit, which
     /// lifts briefly each time it admits a job.
     rate_limited_at: Option<Instant>,
-    /// The baseline for detecting a growing backlog: how many jobs were waiting when `MIN_OVERDUE_MS` had passed since
-    /// `waiting_since`.
+    /// How many jobs were waiting at the time `waiting_since + MIN_OVERDUE_MS`. Later counts are compared with this to
+    /// detect a growing backlog.
     initial_backlog: u64,
 }
 
@@ -222,8 +221,8 @@ impl RatesAndTimers {
         }
     }
 
-    /// Returns, for two jobs, whether this sample needs the job's publish time from the log: `[the oldest open job, the
-    /// job that started last]`.
+    /// Returns which publish times must be read from the log for this sample: `[that of the oldest open job, that of
+    /// the job that started last]`.
     pub(crate) fn needed_publish_times(&self, facts: &GroupSample) -> [bool; 2] {
         [
             open_job_count(&facts.counts) > 0
@@ -337,9 +336,10 @@ impl RatesAndTimers {
                 earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms_between(last, now)) / 4),
             ));
         }
-        // Decide whether the streak of failures continues. It does while a failed job is still open, or the last
-        // failure is recent. Jobs that die at their first attempt never stay open, so it also continues while a group
-        // with dead jobs keeps running jobs or failing them.
+        // The streak of failures continues while a failed job is unfinished, or the last failure is recent.
+        //
+        // Jobs that die at their first attempt would slip through that test. So in a group with dead jobs, it also
+        // continues while jobs are running or failing.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.required_failure_free_ms(), now)
             || (facts.counts.dead > 0

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 /// The longest time for which a commit notice (an empty append with the new commit index) is delayed. The timer may add
 /// another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// How many commit notices in a row must each be closely followed by an append before notices are delayed.
+/// A commit notice is needless if an append follows it closely. After this many needless notices in a row, notices are
+/// delayed.
 ///
-/// This is the initial threshold. If a period of delaying saves fewer than `SHORTEST_STREAK` notices, it was not
-/// worthwhile, and the threshold doubles, up to [`LONGEST_STREAK`].
+/// If a period of delaying saves fewer than `SHORTEST_STREAK` notices, the threshold doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 
@@ -54,10 +54,10 @@ impl CommitNotices {
         }
     }
 
-    /// Resets the count of commit notices that were closely followed by an append, because the last one was not.
+    /// Ends the streak of commit notices that were each closely followed by an append.
     ///
-    /// If notices were being delayed, also adjusts the threshold for delaying them again. `needed_streak` doubles if
-    /// the delays saved only a few notices. Otherwise it returns to the minimum.
+    /// If notices were being delayed, also sets how long the next streak must be to delay them again: twice as long if
+    /// the delays saved only a few notices, and otherwise the minimum.
     pub(super) fn end_streak(&mut self) {
         if let Some(replaced) = std::mem::take(&mut self.streak).checked_sub(self.needed_streak) {
             self.needed_streak = if replaced < SHORTEST_STREAK {
@@ -73,8 +73,8 @@ impl CommitNotices {
 mod tests {
     use super::*;
 
-    /// Simulates 10,000 commit notices and returns how many were delayed. Each notice is followed by an append, `gap`
-    /// after the notice was created. If `needs_notice` is set, `gap` counts from when the notice was sent instead.
+    /// Simulates 10,000 commit notices and returns how many were delayed. An append comes `gap` after each notice is
+    /// created. If `needs_notice` is set, it comes `gap` after the notice is sent instead.
     fn count_delayed_notices(gap: Duration, needs_notice: bool) -> usize {
         let (mut notices, mut now) = (CommitNotices::new(), Instant::now());
         let round = |_: &u32| {

@@ -30,8 +30,8 @@ impl Replica {
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
-            // Count a follower with a full disk as behind, even if it has all entries right now. It will fall behind at
-            // the next publish, because it refuses new records until they arrive together with a later retention entry.
+            // Count a follower with a full disk as behind, even if it has all entries right now. It will refuse the
+            // next publish, until the leader also sends an entry that deletes old records.
             if self.disk_space.is_left_behind_by(id) {
                 return FreshnessCheck::Behind(leader, DISK_FULL);
             }

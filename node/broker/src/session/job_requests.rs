@@ -81,10 +81,10 @@ impl Session {
             }
             // In both cases, answer with the id from the request.
             //
-            // - `Kept`: the queue kept an existing job instead of the new job. This node does not know the existing
-            //   job's id, but a lookup by the request's id finds that job too.
-            // - `Duplicate`: the client has repeated a finish (an acknowledgement with further messages), and this
-            //   enqueue is part of that finish.
+            // - `Kept`: the queue kept an existing job instead. This node does not know that job's id, but the
+            //   request's id finds it too.
+            // - `Duplicate`: this job was enqueued together with another job's acknowledgement, and the client has
+            //   repeated that request.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -373,13 +373,11 @@ impl Session {
         exists.then_some(replica).ok_or(NO_QUEUE)
     }
 
-    /// Checks whether the user has the right described by `used`.
+    /// Checks the user's right for the access `used`. Returns `Ok(None)` if the user has it.
     ///
-    /// - Returns `Ok(None)` if the user has the right.
-    /// - Returns `Ok(Some(refusal))` if the user lacks the right, but `owners_may` is set and the user has the right
-    ///   `publish`. The caller must then allow access only to the user's own jobs, and return `refusal` for all other
-    ///   jobs.
-    /// - Otherwise returns an error.
+    /// A user without that right can still access their own jobs, if `owners_may` is set and the user has the right
+    /// `publish`. The result is then `Ok(Some(refusal))`, and the caller must answer with `refusal` for other users'
+    /// jobs. In all other cases, returns an error.
     pub(super) async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,

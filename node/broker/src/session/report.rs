@@ -138,7 +138,8 @@ impl Report {
         self.0.broker.has_warning(name)
     }
 
-    /// Returns this node's view of the members, and the leader. The leader is `None` unless it is another node.
+    /// Returns the members as this node sees them, and the leader. The leader is `None` if it is unknown or is this
+    /// node.
     pub fn members(&self) -> (Members, Option<NodeSpec>) {
         let operator = self.0.broker.operator();
         (operator.members(), operator.other_leader())
@@ -171,7 +172,7 @@ impl Report {
     }
 
     /// Describes all groups of a topic. If `group` is given, describes only that group, including its members and
-    /// events. Parked and locked keys are hidden unless the user may read the topic, because keys are message data.
+    /// events. Message keys are hidden unless the user has the right to read the topic.
     pub async fn topic_groups(&self, topic: &str, group: Option<&str>) -> Result<TopicGroups, Unavailable> {
         let broker = &self.0.broker;
         let mut report = broker

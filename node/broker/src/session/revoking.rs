@@ -28,8 +28,8 @@ impl Session {
     /// Names the connection, so that the client can later revoke it (make the cluster refuse its changes). Returns
     /// `false` and changes nothing if the connection already has a name.
     ///
-    /// `opened_index` is the client's value for [`Sender::opened_index`]. Without it, this node's applied index is
-    /// used, and the client must wait for the reply to this request before it sends a change.
+    /// `opened_index` sets [`Sender::opened_index`], and defaults to this node's applied index. A client that omits it
+    /// must wait for this request's reply before it sends a change.
     pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
         let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
         let sender = Sender {

@@ -52,9 +52,8 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // If this node has just become leader, wait until it has applied the existing log, which might switch to a
-        // newer format. Otherwise this node could encode the records in an outdated format, and so lose their senders
-        // (the names of their connections).
+        // A new leader must first apply the existing log, which might switch to a newer format. Encoding the records in
+        // an outdated format would drop each record's `sender`, the name of its connection.
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -116,8 +115,8 @@ impl Batcher {
 
     /// Tries to switch the log to the format `wanted`, and returns the part of `batch` that can be appended.
     ///
-    /// After a successful switch, that is the whole batch. If a member blocks the switch, refuses the records that need
-    /// a format newer than both `otherwise` and the current format.
+    /// If a member blocks the switch, keeps only the records that fit the format `otherwise` or the current format, and
+    /// refuses the rest.
     ///
     /// Returns `None` if nothing is left to append. All submitters have then been answered.
     async fn switch_format_for_batch(
@@ -142,8 +141,8 @@ impl Batcher {
 }
 
 impl LogFormat {
-    /// Returns the log entry that makes retention delete the records up to the entry `last_index`. In log format 1, it
-    /// also truncates the start of the log. In later formats, log cleaning does that afterwards.
+    /// Returns the log entry that deletes expired records, up to the entry `last_index`. In log format 1, this also
+    /// deletes the start of the log. In later formats, log cleaning does that afterwards.
     pub(crate) fn retention_proposal(&self, last_index: u64, clock_ms: u64) -> Proposal {
         if self.is_format_2() {
             return Upkeep::Expire { last_index }.into();

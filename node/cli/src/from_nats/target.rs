@@ -56,8 +56,8 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        // `lost` collects the names of the earlier attempts, and each retry revokes all of them. The names always fit
-        // into one revocation, because `RETRY_TIMEOUT` and `PAUSE` limit the number of attempts.
+        // `lost` collects the names of the earlier attempts, so that each retry can cancel them. They always fit into
+        // one request, because `RETRY_TIMEOUT` and `PAUSE` limit the number of attempts.
         let (mut attempt, mut lost) = (0, Vec::new());
         loop {
             attempt += 1;

@@ -52,8 +52,8 @@ impl WaitOptions {
     }
 }
 
-/// Waits for the jobs to end, and prints their results. Fails unless every job succeeded. Returns false if a result was
-/// not kept.
+/// Waits for the jobs to end, and prints their results. Returns an error if any job did not succeed. Returns
+/// `Ok(false)` if all succeeded, but a result was not kept.
 pub(super) async fn print_results(
     queue: &QueueName,
     jobs: &[JobHandle],

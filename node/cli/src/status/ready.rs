@@ -13,8 +13,8 @@ use crate::format::escape_json_controls;
 /// A node answers `/readyz` within 5 seconds, also with `network: wan`.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Returns why voters in `report` are not ready to serve. With `asks_all`, also asks the voters that have no row in the
-/// report.
+/// Returns a reason for each voter that is not ready to serve. Voters without a row in `report` are checked only if
+/// `asks_all` is set.
 pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<String> {
     let voters = report.members.iter().flat_map(MemberList::voters);
     let checks = voters.map(async |voter| {
@@ -79,8 +79,10 @@ pub(super) fn nodes_not_joined(report: &super::Report<'_>, is_configured: bool) 
         .collect()
 }
 
-/// Returns the members whose `cluster.yaml` the leader has not yet compared with its own. Members that do not answer or
-/// do not report their configuration are left out. Until the comparison is done, the retention setting is not final.
+/// Returns the members whose `cluster.yaml` the leader has not yet compared with its own. The retention setting is not
+/// final until it has.
+///
+/// Skips members that do not answer or do not report their configuration.
 pub(super) fn members_not_compared(report: &super::Report<'_>) -> Vec<String> {
     let statuses = || report.rows.iter().filter_map(super::NodeRow::status);
     let leaders = statuses().filter(|status| status.role == Role::Leader);

@@ -89,8 +89,8 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
 /// In a cluster of five voters, briefly cuts the leader and one follower off from the other nodes. Fails the simulation
 /// if this minority confirms a read.
 async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
-    // Skip this fault if two hosts believe that they lead. `others` then lacks the second leader, which might still
-    // have a majority.
+    // Skip this fault if a second host believes that it leads. That host is not in `others`, so it would not be cut
+    // off, and might still have a majority.
     (others.len() + 1 == cluster.hosts.len()).then_some(())?;
     let (follower, majority) = others.split_first()?;
     let (leading, replica, process) = (
@@ -189,9 +189,10 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     cluster.network.unblock_all();
 }
 
-/// Simulates an operator who unblocks a node with `--give-up-entry`. Such a node cannot tell whether a damaged entry at
-/// the end of its log was committed, and waits for a member that is lost for good. Dropping the entry is safe here: a
-/// power failure interrupted its write, so it was never acknowledged.
+/// Simulates an operator who unblocks a stuck node with `--give-up-entry`. The node's last log entry is damaged, and
+/// the member that could tell whether it was committed is lost for good.
+///
+/// Dropping the entry is safe here: a power failure interrupted its write, so it was never acknowledged.
 pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     let doubt = |host: &Arc<Host>| host.replica()?.tail_in_doubt();
     loop {

@@ -197,9 +197,8 @@ fn value_at<'a>(tree: &'a Value, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// Finds the line that causes an error. Parses the first line of `text`, then the first two lines, and so on, and
-/// passes each result to `shows`. Returns the number of lines parsed when `shows` first returns true, or 1 if that
-/// never happens.
+/// Finds the line that causes an error, by parsing more and more lines of `text` until `shows` recognises the error in
+/// the result. Returns that line's number, or 1 if the error never appears.
 fn first_failing_line(text: &str, shows: impl Fn(serde_yaml::Result<Value>) -> bool) -> usize {
     let mut part = String::new();
     let mut contains_error = |line: &str| {

@@ -1,6 +1,7 @@
-//! The encoding of the frame bodies. The tag of a request or a response is the `kind` in the frame's header. A response has
-//! the kind of its request, with two exceptions: a refusal has its own kind, and the response to a heartbeat has the kind
-//! of an append.
+//! The encoding of the frame bodies. The `kind` in a frame's header says which request or response the body holds.
+//!
+//! A response normally has the same `kind` as its request. But a refusal has its own, and a heartbeat is answered like
+//! an append.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -152,11 +153,11 @@ impl Request {
     }
 }
 
-/// The layout stays readable for Wiber versions before log format 4. They stop reading after `network`, and infer the
-/// sender's log format from the first field, the frame version. So a node that is pinned to an older log format puts a
-/// lower frame version there, and writes its real one after `network`.
+/// The encoding stays readable for Wiber versions before log format 4. They ignore everything after `network`, and
+/// infer the sender's log format from the first field, the frame version.
 ///
-/// The reader ignores any fields that later versions append.
+/// So a node that is pinned to an older log format lowers that first field, and writes its real frame version after
+/// `network`. The reader ignores any fields that later versions append.
 impl Wire<Fixed> for Hello {
     fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.frames.min(self.max_format.frames()));

@@ -1,8 +1,8 @@
 //! Imports a stream from `nats-server`. Defines the requests that `wiber import --from` sends to a node, and the
-//! records that the node writes to the log.
+//! records that the node writes to the log. Importing needs log format 4.
 //!
-//! A *pass* makes the copy equal to the source at one point in time. The copy keeps the source's sequence numbers. So a
-//! later pass can continue the copy only if nothing else has stored a message in it. Importing needs log format 4.
+//! An import can be repeated to bring the copy up to date; each round is called a *pass*. The copy keeps the source's
+//! sequence numbers, so this works only while nothing else stores messages in it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -147,8 +147,8 @@ pub struct SourceConsumer {
 pub struct Answer {
     pub last: u64,
     pub messages: u64,
-    /// Whether the import can continue with this copy. False if Wiber itself has written to the copy since the last
-    /// round of copying: a scheduled message, a marker or an advisory.
+    /// Whether the import can continue with this copy. False if Wiber has added a message of its own to the copy, such
+    /// as a scheduled message or an advisory, since the last round of copying.
     pub can_continue: bool,
     pub max_message_bytes: u64,
     pub remarks: Vec<String>,

@@ -1,5 +1,5 @@
-//! Frozen types for topic settings. Programs construct and match these types, so adding a field or a variant would
-//! break them. The types are views of [`TopicPolicy`] and [`TopicAction`].
+//! Types for topic settings that must never get a new field or variant, because that would break programs that
+//! construct or match them. They cover a part of [`TopicPolicy`] and [`TopicAction`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -47,7 +47,8 @@ pub enum TopicOp {
     Set(Vec<Setting>),
     /// Deletes the topic with its records, delayed records and consumer groups.
     Delete,
-    /// Deletes the records below the offset `before` that have this `key`. `None` stands for all offsets or all keys.
+    /// Deletes the records that have this `key` and an offset below `before`. A condition that is `None` is not
+    /// checked.
     Purge {
         before: Option<u64>,
         key: Option<String>,

@@ -1,4 +1,6 @@
-"""Calls a handler outside of the library's loop: in a fresh context, a span and the middleware."""
+"""Calls a handler outside of the library's event loop. The call gets a fresh context and a tracing span, and runs
+through the middleware.
+"""
 
 from __future__ import annotations
 
@@ -171,8 +173,8 @@ class _Attempt(Running):
                 return value
 
     def _leave(self, error: BaseException | None) -> None:
-        """Raises the job's `Sleeping` again if the handler swallowed or wrapped it, so that the middleware and the
-        span see it.
+        """Makes sure that the middleware and the tracing span see the job's `Sleeping` exception. Raises it again
+        if the handler swallowed or wrapped it.
         """
         self.context, passage = copy_context(), self._job._passage
         if passage and (outcome := passage.outcome(error)) is not error:

@@ -191,8 +191,8 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         again, has_kept = trial(values) if may_convert else (None, True)
         if not has_kept:
             note("built", True, of_whole=True)
-            # The constructor converts its arguments. The worker would convert them a second time, so attributes that
-            # are derived from them could come out differently. Send the original values of those attributes as a note.
+            # The constructor converts its arguments, and the worker will run it again on the converted values.
+            # Attributes that it derives from them could then differ, so send those attributes along.
             derived = {
                 name: of
                 for name, of in getattr(value, "__dict__", {}).items()

@@ -41,7 +41,8 @@ class Contact:
         self._last_stall_check = moment()
 
     def confirm(self) -> None:
-        """Confirms the received jobs to the node. Call it before a handler can block the interpreter.
+        """Tells the node that its jobs have arrived. Call it before running a handler, which could block the
+        interpreter.
 
         An older node refuses the command, which does no harm.
         """

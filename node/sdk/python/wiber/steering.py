@@ -36,10 +36,9 @@ class Steering:
 
     @property
     def _as_reader(self) -> bytes:
-        """Returns the queue declaration to send before a read-only request: normally one that changes no settings.
+        """Returns the queue declaration that a read-only request needs: one that changes no settings.
 
-        If the client has already sent the full declaration, returns that one instead, so that nothing is sent
-        again.
+        If the client has already sent the full declaration, returns that instead, so that no second one is sent.
         """
         is_declared = self.client._cluster.declarations.has(self._declaration)
         return self._declaration if is_declared else by(self._declaration, "reader")

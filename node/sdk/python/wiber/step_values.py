@@ -67,8 +67,8 @@ def dump_by_class(what: str, value: Any) -> Encoded:
     """
 
     def convert(way: int, model: Any, given: Any) -> Any:
-        """Encodes `given` if `way` is 0, and decodes it if `way` is 1. Walks `model` in parallel: the class of each
-        element of `model` selects the codec for the matching element of `given`.
+        """Encodes `given` if `way` is 0, and decodes it if `way` is 1. `model` has the same shape as `given`, and
+        the class of each of its elements selects the codec for that position.
         """
         if isinstance(model, _PLAIN):
             return given

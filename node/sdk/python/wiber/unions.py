@@ -22,9 +22,9 @@ def _name_of(hint: Any) -> str:
 def as_member(hint: Any, codec: Codec) -> Codec:
     """Wraps the codec of one type in a union, so that it refuses a value that was sent as another type.
 
-    If the JSON fits several types, the producer lists them in a note, with the real type first. For example, a
-    `B` sent as `A | B` gets the note `B, A`, so a program that expects only `A` refuses it. A renamed class
-    still decodes its values, because the note does not mention its new name.
+    If the JSON fits several types, the producer attaches their names, the real type first. So a `B` sent as `A |
+    B` carries `B, A`, and a program that expects only `A` refuses it. A type that is not named, such as a
+    renamed class, can still decode the value.
     """
     name = _name_of(hint)
 
@@ -53,11 +53,11 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         return found
 
     def choose(sent: Any) -> tuple[list[str], dict[str, Any]]:
-        """Chooses which types of the union should decode `sent`. Returns the names of the best types, and the
-        decoded value for every type that accepts `sent`.
+        """Tries to decode `sent` as each type of the union. Returns the names of the best types, and the decoded
+        value for every type that succeeded.
 
-        The best types are those that encode the value back to the same JSON, and so lose nothing. For example, a
-        model that ignores some fields does not, nor does `datetime` when given a plain date.
+        The best types lose nothing: they encode the value back to the same JSON. A model that ignores some
+        fields fails this test, and so does `datetime` for a plain date.
         """
         read, best = fitting(lambda member: member.load(sent)), []
         for name in read if len(read) > 1 else ():
@@ -73,9 +73,8 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         notes.adopt()
         doubt(":type" in notes.found)
         [first, *_], read = notes.run(choose, sent)
-        # A reader that ignores the attached type notes decodes the JSON as the type `first`. If `value` does not fit
-        # `first`, it would silently change its type, so refuse it. The change is allowed only between a value and its
-        # `str()`.
+        # A reader that ignores the attached type names decodes the JSON as `first`. Refuse a value that would silently
+        # change its type that way. The exception is a change between a value and its own `str()`.
         is_own_text = str in (type(value), type(read[first])) and str(value) == str(read[first])
         if first not in found and not is_own_text:
             raise Misfit(f"would arrive as {first}, which comes first in its union and looks the same in JSON")

@@ -27,8 +27,8 @@ const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
 
 /**
- * The child jobs of a `job.join` that are sent in one request. The request with the last children can put the
- * parent to sleep, unless `isDetached` is set.
+ * The part of a `job.join`'s child jobs that is sent in one request. Sending the last part can put the parent job
+ * to sleep, unless `isDetached` is set.
  */
 export interface Piece {
   from: number;
@@ -43,8 +43,8 @@ export interface StepStore {
   readonly title: string;
   readonly maxMessageBytes: number;
   /**
-   * How long to postpone a sleep if a concurrent step has just failed. This gives the step's error time to
-   * propagate out of the handler. If the handler has not failed by then, the job sleeps.
+   * If a concurrent step has just failed, the job waits this long before it goes to sleep. This gives the step's
+   * error time to propagate out of the handler.
    */
   readonly failingMs: number;
   /**
@@ -102,13 +102,13 @@ export class Steps<Store extends StepStore = StepStore> {
   /** The steps whose messages or values were refused. */
   readonly #refused = new Map<string, Scope>();
   /**
-   * One scope for each step that is running the user's code right now. A `job.join` (a wait for child jobs) also
-   * has one while the user's code lists its children.
+   * The steps that are running the user's code right now. A `job.join` counts too, while the user's code lists its
+   * child jobs.
    */
   readonly #open = new Set<Scope>();
   /**
-   * For a step or a `job.join`, the topic of a stray message: one that was enqueued while it ran, but outside its
-   * async context. Such a message is stored only when the whole job finishes.
+   * Maps a step or a `job.join` to the topic of a message that was enqueued during that call, but outside its async
+   * context. Such a message is stored only when the whole job finishes.
    */
   readonly #strays = new Map<Scope, string>();
   /**
@@ -130,19 +130,19 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * The name of a step whose messages or value the cluster refused, and which another attempt would run again. The
-   * refusal decides this attempt's outcome, even if the handler wraps it in another error.
+   * The name of a step that the cluster refused to store, unless later attempts would skip that step. The refusal
+   * decides this attempt's outcome, even if the handler wraps it in another error.
    */
   get refused(): string | undefined {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
   /**
-   * Notes a message that was enqueued while a step or a `job.join` was running, but outside its async context.
-   * `finish` is the batch that is stored when the job ends, where the message has gone.
+   * Handles a message that was enqueued while a step or a `job.join` was running, but outside its async context.
+   * The message is already in `finish`, the batch that is stored when the job ends.
    *
-   * A message from a callback probably just lost its step's context. It is put into `Scope.loose`, and the step
-   * takes it over later. Other messages are only noted for `warnOfStrays`.
+   * If it comes from a callback, it probably belongs to the step, which later takes it over from `Scope.loose`.
+   * Otherwise it is only remembered for `warnOfStrays`.
    */
   noteStray(part: Part, finish: Batch): void {
     for (const scope of this.#open) {
@@ -152,11 +152,10 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Warns of messages that are lost because they were enqueued during a step or a `job.join`, but outside its async
-   * context.
+   * Warns of lost messages. Call it when a run ends without finishing the job.
    *
-   * Call it when a run ends without finishing the job, which drops these messages. If later runs skip that step or
-   * join, nothing enqueues them again.
+   * A message is lost if it was enqueued during a step or a `job.join`, but outside that call's async context. This
+   * run drops the message, and later runs skip the call that enqueued it.
    */
   warnOfStrays(): void {
     const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
@@ -301,11 +300,10 @@ export class Steps<Store extends StepStore = StepStore> {
       if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
-      // Normally the last piece of the list of children is returned unsent, and the caller sends it with its request to
-      // sleep.
+      // Leave the last child jobs unsent: the caller sends them with its request to sleep.
       //
-      // If the handler has another step, wait or join pending, send the piece now instead. A wait or join could put the
-      // job to sleep first, and these children must run during that sleep.
+      // But send them now if the handler has another `step`, `wait` or `join` pending. That call could put the job to
+      // sleep first, and these children must run during that sleep.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
@@ -321,8 +319,8 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Waits for the steps, waits and joins that are still pending after the handler has ended. Returns the error of a
-   * failed call that the handler never awaited, if there is one.
+   * After the handler has ended, waits for its unfinished calls of `step`, `wait` and `join`. If a call has failed
+   * and the handler never awaited it, returns that error.
    */
   async settle(job: string, hasFailed: boolean): Promise<{ error: unknown } | undefined> {
     if (hasFailed) this.#handlerFailed.set();

@@ -1,8 +1,8 @@
-//! Collects the parts (messages) of a `BATCH`, and submits them together once the last one has arrived. They are never
-//! split between log entries. Batches that arrive together are submitted together.
+//! Collects the messages (parts) of a `BATCH`, and submits them once the last one has arrived. They always go into one
+//! log entry. Batches that arrive together are submitted together.
 //!
-//! Like a large message, a large batch needs a permit to use memory, with the same timeout. This cannot deadlock: a
-//! connection takes only one permit for the whole batch, and while holding it waits only for its client.
+//! A large batch must get a memory permit, just like a large message, and has the same timeout. This cannot deadlock: a
+//! connection takes one permit for the whole batch, and then waits only for its client.
 
 use wiber_broker::{Finish, JobResult, Message, Session, StepWrite};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
@@ -28,8 +28,8 @@ pub(super) struct OpenBatch {
     /// The acknowledgement of a job, which is committed together with this batch. `Err` holds the error line if the
     /// acknowledgement was refused.
     finish: Option<Result<Finish, Vec<u8>>>,
-    /// The `STEP` command that this batch's messages belong to, if any. The messages then get no answers of their own.
-    /// `Err` holds the command's answer line if that is known in advance.
+    /// The `STEP` command that this batch's messages belong to, if any. Only that command is answered, not each
+    /// message. `Err` holds its answer if that is known before the batch ends.
     step: Option<Result<Box<StepWrite>, Vec<u8>>>,
     parts: Vec<BatchPart>,
     /// The total size of the parts so far, at most [`InputLimits::batch_bytes`]. A part that does not fit is refused.

@@ -1,5 +1,5 @@
-//! Dispatches a client's commands: publishes and changes to the session's writer, and all other commands to the
-//! responder.
+//! Dispatches a client's commands. Commands that publish or change something go to the session's writer. All others go
+//! to the responder.
 
 use bytes::Bytes;
 use wiber_broker::{Key, Message, WriteError};
@@ -145,8 +145,8 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Notes what the last command will affect, so that later writes wait for it. The effect is stored under the number
-    /// of the command's reply. If the command has not been submitted yet, that is the next reply to be queued.
+    /// Records what the last command will affect, so that later writes wait for it. The effect is filed under the
+    /// number of the command's reply. A command that is not submitted yet will get the next number.
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
@@ -396,9 +396,10 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether `command` can be submitted together with the records collected so far. Atomic batches are never
-/// submitted with other writes: on a full disk the node refuses a submission as a whole, so a batch could get an
-/// acknowledgement refused.
+/// Returns whether `command` can be submitted together with the records collected so far.
+///
+/// Atomic batches are kept apart from other writes. On a full disk, the node refuses a whole submission, so an
+/// acknowledgement would be refused along with the batch.
 fn may_share_submission(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
         Command::Work(WorkCommand {

@@ -36,11 +36,10 @@ impl IndexFileJob {
         }
     }
 
-    /// Returns the index of the log entry that must be on disk before this index job begins.
+    /// Returns the index of the log entry that must be on disk before this job begins.
     ///
-    /// Without this wait, a power failure could do harm in two ways. After a `Save`, the saved segment could refer to
-    /// entries that the log has lost. After a `Cut`, records could be lost: cleaning appends copies of them to the log,
-    /// and the cut could delete the originals before the copies reach the disk.
+    /// Waiting for it protects against a power failure. A `Save` could otherwise refer to entries that the log has
+    /// lost. A `Cut` could delete old records before the copies that replace them have reached the disk.
     pub fn needed_entry(&self) -> Option<u64> {
         match self {
             Self::Cut {

@@ -49,7 +49,7 @@ pub(crate) struct Join {
     pub outcome: JoinOutcome,
 }
 
-/// The fields of a join that are stored only from log format 6 on.
+/// Details of how a parent job's wait for its child jobs turned out. Stored only from log format 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JoinOutcome {
     /// The cluster time at which a child job last ended.
@@ -57,9 +57,9 @@ pub(crate) struct JoinOutcome {
     /// Whether the parent job's last attempt failed because of these child jobs. After a retry, the flag stays set
     /// until the parent has sent its list of children again.
     pub is_blamed: bool,
-    /// Whether the parent job was retried for a failure unrelated to these child jobs, after it had already received
-    /// their outcomes. If they cause a later attempt to fail, the children without a result are then rerun at once,
-    /// without a further retry.
+    /// Whether these child jobs are still owed a retry. Set when the parent job is retried for an unrelated
+    /// failure, after it has received their outcomes. If the children then make an attempt fail, those without a result
+    /// are rerun at once.
     pub is_retry_due: bool,
 }
 
@@ -73,11 +73,12 @@ pub(crate) enum ParentPhase {
     Removed,
 }
 
-/// Background work for a parent job that has child jobs. It can span several log entries.
+/// Background work on a parent job's children. It can span several log entries.
 ///
-/// When the parent ends or is retried, this task updates the children one by one; `next` is the position of the next
-/// one. Afterwards, if the parent is gone, the task removes the list of children. If the parent still exists and all
-/// children have ended, the task wakes it.
+/// After the parent ends or is retried, the task updates each child in turn. `next` is the position of the next child.
+///
+/// Finally, it removes the list of children if the parent is gone. Otherwise it wakes the parent if all children have
+/// ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JoinTask {
     pub next: u64,
@@ -86,8 +87,8 @@ pub(crate) struct JoinTask {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// The number that identifies the child's queue. A later queue can reuse it, so the job found by this number and
-    /// `offset` might be another job. Check that its parent link points back here.
+    /// The number of the child's queue. Queue numbers are reused, so `number` and `offset` can lead to an unrelated
+    /// job. Check that the job found names this parent.
     pub number: u64,
     pub offset: u64,
     /// A hash of the child's message, see [`crate::fingerprint`].
@@ -179,8 +180,8 @@ pub(crate) struct Joins {
     keyed: KeyedChildCounts,
 }
 
-/// For each queue, by its number: how many of its jobs are children whose stored state is kept for their parent job.
-/// Children that are known to have no key do not count.
+/// Counts the child jobs whose stored state must be kept for their parent, by the number of the child's queue. Children
+/// that are known to have no key do not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyedChildCounts(BTreeMap<u64, usize>);
 
@@ -224,8 +225,8 @@ impl Child {
 }
 
 impl JoinTask {
-    /// The `due_ms` that holds back background work on restored child jobs, until the consumer groups have been
-    /// restored too.
+    /// A special `due_ms` that means "not yet". It postpones background work on restored child jobs until the consumer
+    /// groups are restored too.
     pub(crate) const HELD_DUE_MS: u64 = u64::MAX;
 }
 
@@ -252,8 +253,8 @@ impl Join {
         self.is_complete && !self.is_detached
     }
 
-    /// Returns whether the child jobs without a result will be rerun when the parent job next sends its list of
-    /// children. True after the parent has failed because of these children and was retried.
+    /// Returns whether the parent job was retried after these child jobs made it fail. If so, the children that have no
+    /// result run again when the parent next sends its list of children.
     pub(crate) fn stores_children_again(&self) -> bool {
         self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }

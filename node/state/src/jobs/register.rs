@@ -15,8 +15,9 @@ use super::card::{Card, Slot};
 pub(crate) struct Register {
     pub queue: Arc<str>,
     pub dead_topic: Arc<str>,
-    /// The topic's next offset when this `Register` was created. An older job gets its stored state (its `Card`) only
-    /// at its next attempt or its end. That state lacks the job's id, because `apply` cannot read stored records.
+    /// The topic's next offset when this `Register` was created. A job below this offset has no stored state (`Card`)
+    /// until its next attempt or its end. Even then, the state lacks the job's id, because `apply` cannot read stored
+    /// records.
     pub first_offset: u64,
     /// The slot number that the next delayed job gets.
     pub next_delayed: u64,
@@ -41,8 +42,8 @@ pub(crate) struct Register {
     /// The jobs whose stored state may be outdated, as a range `(first, exclusive end)`. Later log entries check these
     /// jobs against the topic and the group.
     pub unreviewed: Option<(Slot, Slot)>,
-    /// The progress of creating a `Card` for each delayed message that is older than this `Register`. The messages are
-    /// handled in the order of their ids. This is the last id handled, or `None` when all are done.
+    /// Delayed messages from before this `Register` existed still need a stored job state (`Card`). They get one in the
+    /// order of their ids, and this is the last id handled. `None` when all are done.
     pub adopts_after: Option<Arc<str>>,
     /// Whether the stored state of some jobs may still refer to dead letters that were deleted from the start of the
     /// dead-letter topic.
@@ -60,9 +61,9 @@ impl Register {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
-    /// Returns whether the queue's last purge removes this job's stored state, `card`. It does if the job is in the
-    /// purged range and was done by then. Unfinished jobs are only cancelled: their state is kept, so that clients can
-    /// see the cancellation.
+    /// Returns whether the queue's last purge removes a job's stored state, `card`. It does if the job is in the purged
+    /// range and was done before the purge. An unfinished job keeps its state, so that clients can see that the purge
+    /// cancelled it.
     pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
         let (below, clock_ms) = self.purged;
         slot < Slot::Offset(below)

@@ -133,8 +133,8 @@ impl ScheduleState {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // All runs up to `after_ms` are over. Keep the later of the two values, because the old schedule might have run
-        // again since the new plan was computed. Otherwise the leader would repeat those runs.
+        // `after_ms` marks which runs are over, so it must not go back, or the leader would repeat runs. The old value
+        // can be the later one, if the schedule ran after the new plan was computed.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }
 }

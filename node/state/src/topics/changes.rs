@@ -31,8 +31,8 @@ impl Topics {
         self.edit_with_cause(DeletionCause::Purge, name, 0, change)
     }
 
-    /// Runs `change` on a known topic, and counts the records that it deletes as consumed. Returns their offsets,
-    /// except for those that were simply cut off the start of the topic.
+    /// Runs `change` on a known topic, and counts the records that it deletes as consumed. Returns their offsets, but
+    /// omits records that were deleted by moving the topic's start forward.
     pub(crate) fn edit_as_consumption(
         &mut self,
         name: &Arc<str>,

@@ -40,7 +40,8 @@ fn a_backup_by_6999ccec_is_restored() {
     check_with(&cluster, ARCHIVE, TOPICS, acknowledge_by_offset);
 }
 
-/// Compares each node's answers with those of the release, then continues to work with the data.
+/// Checks that each node gives the same answers as the release that wrote the data, and that the data can still be
+/// used.
 pub(crate) fn check_released_data(cluster: &Cluster) {
     check_folders(cluster, ARCHIVE, TOPICS);
 }

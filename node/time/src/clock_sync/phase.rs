@@ -20,8 +20,8 @@ pub(super) enum Phase {
     /// The node cannot compute cluster time, because it has no clock model: it has just started, or has given up its
     /// model.
     Waiting {
-        /// When a majority of wall clocks began to agree, as a monotonic time. It stays `None` as long as peers could
-        /// still be relying on this node's old clock model.
+        /// The monotonic time at which a majority of wall clocks began to agree. Not set while peers could still be
+        /// relying on this node's old clock model.
         agreed_ns: Option<i64>,
     },
     /// The node computes cluster time from a clock model. Its peers are allowed to rely on that model.
@@ -147,11 +147,11 @@ impl ClockSync {
             .collect()
     }
 
-    /// Chooses the clock model that most peers use, for this node to adopt. Returns `(ahead_ns, rate_ppb)`: how far the
-    /// model's cluster time is ahead of this node's monotonic clock, and the model's rate.
+    /// Chooses the clock model that most peers use, for this node to adopt. Returns `(how far its cluster time is ahead
+    /// of this node's monotonic clock in ns, its rate in ppb)`.
     ///
-    /// Returns `None` if this node would soon have to give the model up again. That is the case if no majority of
-    /// voters uses it, and it is also more than [`STEP_THRESHOLD_NS`] away from the majority's wall clocks.
+    /// Returns `None` unless a majority of voters uses the model, or it is within [`STEP_THRESHOLD_NS`] of the
+    /// majority's wall clocks. This node would soon have to give up any other model.
     fn model_to_adopt(&self, now: &Now) -> Option<(i64, i64)> {
         let steady = self.steady_models(now.mono_ns);
         let wide: Vec<Interval> = steady
@@ -209,9 +209,9 @@ impl ClockSync {
         let leave_reason = self
             .reason_to_leave(&model, wall_lead_ns, now.mono_ns)
             .map(|new| {
-                // A node gives up its clock model only if the reason for doing so lasts for `LEAVE_DELAY_NS`. Restart
-                // that timer when the reason changes to or from `Ahead`. `Ahead` can last for hours, so the reason that
-                // follows it would otherwise take effect at once.
+                // A reason to give up the clock model takes effect only after `LEAVE_DELAY_NS`. Restart that delay when
+                // the reason changes to or from `Ahead`. Otherwise, after hours of `Ahead`, the next reason would take
+                // effect at once.
                 let before = leave_reason.filter(|(old, _)| old.is_ahead() == new.is_ahead());
                 (new, before.map_or(now.mono_ns, |(_, since_ns)| since_ns))
             });
@@ -254,11 +254,11 @@ impl ClockSync {
         (by_ns > STEP_THRESHOLD_NS).then_some(LeaveReason::Ahead { by_ns })
     }
 
-    /// Returns whether a majority of the voters, counting this node, would restart the cluster time from the wall
-    /// clocks. Only then can cluster time go back.
+    /// Returns whether a majority of the voters, counting this node, is willing to reset the cluster time to the wall
+    /// clocks. Only such a reset can move cluster time back.
     ///
-    /// Nodes of older releases never set cluster time back. If they are a majority, this node keeps its clock model,
-    /// because it would only adopt their cluster time again.
+    /// Nodes of older releases are never willing. If they are the majority, a reset is pointless, because this node
+    /// would adopt their cluster time again.
     fn majority_would_restart(&self, now_ns: i64) -> bool {
         self.is_majority(|of| {
             of.is_none_or(|place| {

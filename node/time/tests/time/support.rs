@@ -42,7 +42,7 @@ pub(crate) struct Machine {
     /// The origin of the monotonic clock, in true time. The clock stops during a suspension, so each suspension moves
     /// the origin forward by its duration.
     base_ns: i64,
-    /// The offset that was applied to the wall clock, relative to true time. Excludes the oscillator's error.
+    /// How far the wall clock was set ahead of true time. Excludes the clock's drift.
     pub(crate) wall_ahead_ns: i64,
 }
 

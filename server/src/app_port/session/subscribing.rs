@@ -38,8 +38,8 @@ pub(super) enum Source {
     /// The user's personal channel. Its notifications arrive through the mailbox.
     Personal,
     Topic(Box<Cursor>),
-    /// The topic has received its first record, which changes its epoch, and the gateway is fetching the new epoch.
-    /// Used for subscriptions that come from the `channels` claim of the user's token.
+    /// The gateway is fetching the topic's new epoch, which changed with the topic's first record. Applies only to
+    /// subscriptions that come from the `channels` claim of the user's token.
     Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
     /// The client was told to subscribe again. While the gateway waits for it, the client stays in the presence list
     /// and keeps the rights of its subscription token.

@@ -52,8 +52,8 @@ impl FreeCapacity {
     }
 }
 
-/// This gateway's own estimate, as `(remaining capacity, valid until)`. It accounts for the gateway's recent writes,
-/// because the nodes' statuses show them only after a delay.
+/// This gateway's estimate of the remaining capacity, and the time until which it is valid. It includes the gateway's
+/// recent writes, which the nodes report only after a delay.
 #[derive(Default)]
 struct Estimate(Option<(u64, Instant)>);
 
@@ -75,8 +75,8 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    /// Charges a message against the disk space and the number of topics that are left for users. Refuses the message
-    /// if it does not fit.
+    /// Deducts a message from the users' remaining disk space, and a new topic from their remaining topics. Refuses the
+    /// message if either is used up.
     pub(super) fn admit_message(
         &mut self,
         room: FreeCapacity,
@@ -91,9 +91,8 @@ impl Headroom {
             self.topics
                 .try_consume(room.topics, 1, now)
                 .ok_or(Refusal::TOO_MANY_TOPICS)?;
-            // Keep using this local count of free topics until the nodes' status includes the new topic. Otherwise an
-            // outdated status would reset the count, and a burst of new topics could use up the share that is reserved
-            // for the backend.
+            // The nodes' status shows the new topic only after a delay, so trust the local count of free topics until
+            // then. Otherwise a burst of new topics could use up the share that is reserved for the backend.
             self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
         }
         Ok(())

@@ -23,7 +23,8 @@ pub(super) struct UnsharedReader {
     pub hides_connection: bool,
     /// The name of the connected node, and the subscription's position. `None` while disconnected.
     place: Option<(Arc<str>, u64)>,
-    /// Whether the reader may start a feed. A feed reads at full speed, so it must not begin far from the end.
+    /// Whether the reader is near enough to the end of the log to start a shared feed. A feed reads at full speed, so
+    /// it must not begin far back.
     is_near_end: bool,
     /// The time when this reader was created. Receiving a record published after this time means that the reader has
     /// almost caught up, and can switch to a shared feed. A wrong clock is harmless: it only moves that switch earlier
@@ -97,7 +98,8 @@ impl UnsharedReader {
         Poll::Ready(event)
     }
 
-    /// Joins the pattern's shared feed if the reader has caught up with it, and returns the joined reader.
+    /// Switches this reader to the feed that all readers of its pattern share, if it has caught up with that feed.
+    /// Returns the new reader.
     pub(super) fn try_join_feed(&self, wanted: &ReaderSpec, cluster: Option<&str>) -> Option<FeedReader> {
         let is_pattern = matches!(wanted.sharing, Sharing::Keys | Sharing::Topics);
         let (node, position) = self.place.clone().filter(|_| is_pattern)?;

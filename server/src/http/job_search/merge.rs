@@ -1,8 +1,8 @@
-//! Merges the searches of many queues by time, without I/O.
+//! Merges the searches of many queues, newest match first, without I/O. A job is returned only when no queue can have a
+//! newer match.
 //!
-//! Each queue has a *front*: the time of its newest match that has not been returned yet. If no match is waiting, the
-//! front is the time that the queue's search has reached. Only the queue with the newest front advances: it adds its
-//! match to the answer, or searches another step. So a job is returned only when no queue can have a newer match.
+//! A queue's *front* is the time of its next match, or, if it has found none yet, the time that its search has reached.
+//! Only the queue with the newest front advances: it adds its match to the answer, or searches further.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,8 +18,8 @@ const MAX_VISITS: u64 = 4_096;
 /// ends.
 const MAX_MATCHES_PER_STEP: u64 = 16;
 const MAX_LISTED_UNSEARCHED: usize = 20;
-/// The time of the newest possible match in a queue that has not been searched yet. It is the maximum, so that such
-/// queues are searched first.
+/// A queue that has not been searched yet is assumed to have a match at this time. The search goes from newest to
+/// oldest, so the maximum puts such queues first.
 const UNSTARTED_FRONT: i64 = i64::MAX;
 
 #[derive(Clone, Default)]

@@ -1,10 +1,9 @@
 //! Requests messages for a replicated NATS consumer. For each message, the cluster commits a *grant*: a permission for
 //! this node to send it. If the node does not send the message, it gives the grant back.
 //!
-//! A committed grant uses up one of the message's delivery attempts at once, but a lagging node sees the grant only
-//! later, when it applies that log entry. So that few attempts can be wasted this way, a task has only one request open
-//! at a time. If the result is overdue, the task fetches the grants from the leader and gives them back. It then waits
-//! until this node has caught up.
+//! A grant uses up a delivery attempt even if this node lags and has not seen it yet. To waste few attempts, a task has
+//! only one request open at a time. If the result is overdue, the task fetches the grants from the leader, gives them
+//! back, and waits until this node has caught up.
 
 mod advance;
 
@@ -63,8 +62,8 @@ struct OpenRequest {
 /// The result of a delivery request: the messages that this node may send.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
-    /// The number of pulls that had arrived when the delivery request was made. Only those pulls can get the messages.
-    /// A later pull could otherwise receive a message that another client acknowledged before that pull arrived.
+    /// Only the first `added` pulls can get these messages: the pulls that arrived before the delivery was requested. A
+    /// later pull could otherwise get a message that was acknowledged before the pull arrived.
     pub added: u64,
 }
 
@@ -73,11 +72,11 @@ pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<OpenRequest>,
-    /// The leader that holds the current delivery request, if that request was sent in advance to wait for new
-    /// messages. `None` for an ordinary request, which the leader commits at once.
+    /// Set if the current delivery request was sent in advance, to wait for new messages: the leader that it was sent
+    /// to. `None` for an ordinary request, which the leader commits at once.
     advanced_to: Option<Leader>,
-    /// The id of the last delivery request whose messages were given back before this node applied the request. Keeps
-    /// them from being given back a second time when it does.
+    /// The id of the last delivery request whose messages this node gave back early, before it applied the request's
+    /// log entry. When it applies that entry, it must not give them back again.
     fetched: Option<u64>,
     must_catch_up: bool,
     /// The messages that this node was allowed to send, and must still give back or acknowledge. The list stays short,
@@ -104,17 +103,16 @@ impl<'a> Grants<'a> {
         (self.open.is_some() && !self.has_advance_request()) || !self.unsent.is_empty()
     }
 
-    /// Completes the previous delivery request. If this node was granted messages that it did not send (`unsent`),
-    /// gives them back to the consumer. Otherwise waits for the request's result.
+    /// Completes the previous delivery request. If it left messages that this node has not sent (`unsent`), gives them
+    /// back to the consumer. Otherwise waits for the request's result.
     pub(super) async fn finish_outstanding(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
         }
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
-        // Keep `unsent` for a retry only if the commit has certainly failed. After any other error, the commit could
-        // have succeeded, and another node could since have delivered the message. A retry would then cancel that
-        // node's delivery.
+        // Retry `unsent` only if the commit has certainly failed. If it did succeed, another node may have delivered
+        // the message since, and a retry would cancel that delivery.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
@@ -217,9 +215,9 @@ impl<'a> Grants<'a> {
             }
             match replica.fetch_grants_from_leader(receiver).await {
                 Some(grants) => Ok(Some(grants)),
-                // The leader does not know which messages this request was granted, so catch up with the log instead.
-                // If the request was committed, applying it produces the result. If there is still no result, either
-                // the request was lost or a snapshot has replaced its entry.
+                // The leader does not know the request's result, so catch up with the log, which produces the result if
+                // the request was committed. If none appears, the request was lost, or a snapshot has replaced its
+                // entry.
                 None => replica.await_read_index().await.map(|()| None),
             }
         };
@@ -239,11 +237,11 @@ impl<'a> Grants<'a> {
         Ok(None)
     }
 
-    /// Returns how long the task waits for this node to apply a committed delivery request.
+    /// Returns how long the task waits for this node to apply a committed delivery request. The result lies between the
+    /// heartbeat interval and the read index timeout.
     ///
-    /// If the consumer limits delivery attempts, the wait is half the acknowledgement timeout. That leaves the other
-    /// half for giving the messages back, so that a message does not lose its last attempt without being sent. The wait
-    /// is at least the heartbeat interval and at most the read index timeout.
+    /// If the consumer limits delivery attempts, it aims for half the acknowledgement timeout. That leaves time to give
+    /// unsent messages back before they lose an attempt.
     fn apply_timeout(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;

@@ -48,18 +48,18 @@ pub trait Receivers: Any + Send + Sync {
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> ReceiverDemand<'_>;
 
-    /// Returns how many of `offers` the waiting pull requests would accept. Only the first `added` pulls count. If the
-    /// first offer is too large for each of them, this method ends those pulls.
+    /// Returns how many of `offers` the waiting pulls would accept. Only the first `added` pulls, by arrival, count. If
+    /// none of them has room for the first offer, also ends those pulls.
     fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
-    /// Sends `offers` in order to the first `added` pulls, until those pulls are full. Returns how many offers were
-    /// sent.
+    /// Sends `offers` in order to the waiting pulls, until the pulls are full. Only the first `added` pulls, by
+    /// arrival, get any. Returns how many offers were sent.
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
-    /// Answers "no messages" to the pull requests that asked not to wait. Only the first `added` pulls are considered.
+    /// Answers "no messages" to those of the first `added` pulls that asked not to wait.
     ///
-    /// This node's state is known to be recent enough only for the first `current_for` pulls, so later ones get no
-    /// answer yet. Returns false if such a pull is left.
+    /// Pulls after the first `current_for` get no answer yet, because this node's state might be too old for them.
+    /// Returns false if any pull was left unanswered for this reason.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
     /// Watches the pull request with the number `serial`, and notifies [`NatsConsumer::demand_signal`] whenever its
@@ -69,8 +69,7 @@ pub trait Receivers: Any + Send + Sync {
     /// Counts the pulls whose clients are still listening. A push consumer's subscription is not counted.
     fn count_pulls(&self) -> usize;
 
-    /// Removes the pulls whose clients have left. Returns whether any pull existed before this call, including the
-    /// removed pulls.
+    /// Removes the pulls whose clients have left. Returns whether there was any pull before the removal.
     fn forget_abandoned(&self) -> bool;
 
     fn end(&self, reason: PullEndReason);
@@ -101,7 +100,7 @@ pub struct PullDemand {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
-    /// Like `added`, but counts only the pull requests that are willing to wait for messages.
+    /// How many pulls have arrived so far that are willing to wait for messages.
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,

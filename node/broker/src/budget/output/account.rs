@@ -52,7 +52,8 @@ struct AccountUsage {
     /// The start of the current stall: when the client last read, or when output became pending, whichever is later.
     since: Instant,
     reads_small_pages: bool,
-    /// Whether the budget has disconnected the client. The account has then released its bytes, and ignores all charges.
+    /// Whether the client was disconnected to free memory. If so, this account has released all its bytes and counts no
+    /// new ones.
     is_closed: bool,
 }
 
@@ -129,10 +130,10 @@ impl Account {
         .await
     }
 
-    /// Reserves memory for reading one page of an answer, plus `kept_bytes`, and waits if the budget has no room.
+    /// Reserves memory for reading one page of an answer, plus `kept_bytes`. Waits until the memory budget has room.
     ///
-    /// Does not wait for the connection's other output to be sent. That output is written only after this answer, so
-    /// the wait would never end.
+    /// It must not also wait for the connection's other output to be sent. That would deadlock, because that output is
+    /// queued behind this answer.
     pub async fn reserve_answer_page(self: &Arc<Self>, kept_bytes: usize) -> PageReservation {
         let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;

@@ -241,8 +241,10 @@ fn the_error_about_a_damaged_file_names_the_file() {
     assert_eq!(parse(format_ceiling_line(12).as_bytes()), Ok(12));
 }
 
-/// Regression test: a hanging disk must not block all of a node's threads. A peer's restart makes the Lamport clock
-/// jump past the upper bound that is saved on disk (the ceiling), and callers then wait for a higher bound to be saved.
+/// Regression test: a hanging disk must not block all of a node's threads.
+///
+/// The Lamport clock must not exceed a ceiling that is saved on disk. When a peer's restart pushes the clock past it,
+/// callers wait for a higher ceiling to be saved.
 #[test]
 fn a_ceiling_that_hangs_does_not_block_callers_for_ever() {
     let disk = TestDisk::default();

@@ -78,8 +78,8 @@ fn can_compare_with(replica: &Replica, id: RaftId) -> Option<bool> {
 /// Checks a snapshot before it replaces this node's log. Fails if the snapshot contradicts a committed entry, or comes
 /// from a second leader of the same term.
 ///
-/// Also fetches the leader's log hash at the snapshot's last entry. This node continues its hash chain from there, so
-/// that the two logs can be compared later. Without that hash, this node can compare only its newest entries.
+/// Also fetches the running hash of the leader's log at the snapshot's last entry, and continues hashing from that
+/// value. Without it, later comparisons of the two logs could cover only the newest entries.
 pub(crate) async fn check_snapshot(
     replica: &Replica,
     chunk: &SnapshotChunk,

@@ -29,7 +29,7 @@ enum Part {
     Random(u32),
     /// `(position, separator)`: the part at that position, with each separator replaced by a dot.
     Split(usize, String),
-    /// `(position, kind of cut, length in bytes)`: the part at that position, split or shortened.
+    /// Splits or shortens one part of the subject: `(position of the part, how to cut it, length in bytes)`.
     Cut(usize, SplitFunction, usize),
 }
 

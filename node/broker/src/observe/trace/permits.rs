@@ -14,13 +14,12 @@ const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flush events that a node traces per second. Appends, commits, applies, publishes and deliveries
 /// each have a separate limit of the same size.
 const LOCAL_EVENTS_PER_S: u64 = 100;
-/// Maximum number of submissions per second that a node traces step by step. An unused allowance is saved for up to
-/// [`FOLLOWED_BURST_US`].
+/// Maximum number of submissions per second that a node traces step by step. Unused allowance accumulates for up to
+/// [`FOLLOWED_BURST_US`], which permits a burst.
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst that is allowed for events of publishes that are traced step by step. It is larger than `BURST_US`, so
-/// these events still pass when the shared rate limiter already rejects ordinary events. It does not raise the
-/// long-term rate.
+/// The burst limit for the events of publishes that are traced step by step. It is larger than `BURST_US`, so that
+/// these events still pass when ordinary events are already rejected. The long-term rate is the same.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -60,8 +59,8 @@ impl TraceRateLimits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // Do not trace a `Forward` here, even if the rate limit would allow it. A traced `Forward` makes the leader
-            // trace every step of its records, which is meant only for the publishes that `allow_following` has chosen.
+            // Never trace a `Forward` here, because the leader would then trace every step of its records. Only
+            // `allow_following` chooses publishes for that.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }

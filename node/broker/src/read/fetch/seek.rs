@@ -1,7 +1,7 @@
 //! Finds an offset in a topic by log index, Lamport time or cluster time, with a binary search that reads one record
 //! per step.
 //!
-//! The result can be too low: it can be one of the deleted offsets directly before the wanted record.
+//! If the records directly before the wanted one are deleted, the result can be one of their offsets.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;

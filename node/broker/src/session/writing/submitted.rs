@@ -70,11 +70,11 @@ impl Session {
         (named, result)
     }
 
-    /// Marks the messages that caused a job's step to be refused as a duplicate, by setting their outcomes to
+    /// If a job's step was refused as a duplicate, finds the messages that caused this and sets their outcomes to
     /// `ID_TAKEN`. The worker can then repeat the step without them.
     ///
-    /// `apply` reports `ID_TAKEN` only for the whole step, so the messages are looked up here. Marks nothing if this
-    /// node cannot catch up with the leader.
+    /// `apply` reports `ID_TAKEN` only for the step as a whole. Does nothing if this node cannot catch up with the
+    /// leader.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;
@@ -103,9 +103,8 @@ impl Session {
                 _ => {}
             }
         }
-        // `is_followed` marks a publish that is traced at every step. Its event bypasses the trace's rate limit,
-        // because deliveries to many subscribers could use up the limit and suppress the event. Followed publishes are
-        // rare.
+        // A publish that is traced at every step (`is_followed`) bypasses the trace's rate limit, which deliveries to
+        // many subscribers could use up. Such publishes are rare.
         if is_followed || trace.allow_local_event(EventKind::Deliver) {
             trace.record_local_event(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();

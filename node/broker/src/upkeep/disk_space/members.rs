@@ -1,12 +1,12 @@
-//! Tracks the members' free disk space on the leader, and uses it to control publishing and cleaning.
+//! Tracks the members' free disk space on the leader, and uses it to control publishing and log cleaning.
 //!
-//! Publishing continues while a majority has free space, so a member with a full disk falls behind. That member then
-//! cannot receive the log entries that would free its disk. Once the live records would fit on that disk, the leader
-//! helps in one of two ways:
+//! Publishing continues while a majority has free space. So a member with a full disk falls behind, and cannot even
+//! receive the log entries that would free its disk. The leader helps once all records that are not deleted would fit
+//! on that disk:
 //!
 //! - If the missing entries fit into the member's reserved space, the leader permits the member to use that space.
-//! - Otherwise the leader cleans its own log past the end of the member's log, so that a snapshot replaces the member's
-//!   log.
+//! - Otherwise the leader removes the oldest missing entries from its own log, so that the member gets a snapshot
+//!   instead.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -75,8 +75,8 @@ fn space_remedy_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemed
     Some(if gets_snapshot(replica, member) {
         SpaceRemedy::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // The leader has committed the deletion of its log past this member's last entry, but has not carried it out
-        // yet. The member must wait: until then, the leader would send it the old entries instead of a snapshot.
+        // The leader is about to delete the entries that this member lacks. The member must wait for that, or it would
+        // get those entries instead of a snapshot.
         SpaceRemedy::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         SpaceRemedy::Cut(member.end_index)
@@ -119,9 +119,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // A deliberate bug for the simulation: never report that cleaning is urgent. This imitates a large log, whose
-        // reserved space is less than 1% of its size. There, using up the reserve would not be enough to trigger
-        // cleaning.
+        // A deliberate bug for the simulation: never report that cleaning is urgent. This imitates a log so large that
+        // using up the reserve, less than 1% of its size, does not trigger cleaning.
         return CleaningPressure::default();
     }
     let space = &replica.disk_space;
@@ -282,8 +281,8 @@ async fn request_all_disk_reports(replica: &Replica, is_stalled: bool) {
         sizes.sort_unstable();
         sizes.into_iter().nth_back(voters.len() / 2)
     });
-    // If a member has not answered, it could have free space, so a new estimate of the majority's free space could be
-    // too low. Keep the previous estimate in that case, as long as commits still succeed.
+    // The estimate of the majority's free space could be too low if a member has not answered. In that case, keep the
+    // previous estimate as long as commits still succeed.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
         space.set_majority_spare_bytes(spare_bytes, spent_before);

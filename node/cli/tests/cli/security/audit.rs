@@ -9,11 +9,11 @@ use super::{
     wait_for,
 };
 
-/// Prefixes of the requests in the table "Who may do what" that write no audit line. Every other request must write an
-/// audit line.
+/// The requests that write no audit line, as prefixes. Every other request in the table "Who may do what" must write
+/// one.
 ///
-/// `POST /restore` is listed because the table sends it with an empty body. Only a request that begins or aborts a
-/// restore is audited.
+/// `POST /restore` is audited only if it begins or aborts a restore. The table's request has an empty body, and does
+/// neither.
 const UNAUDITED_REQUESTS: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
     PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,NEWS,REMOVED,RELAY,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 

@@ -221,8 +221,8 @@ async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects
     request(&cluster, "admin", "s.b.1", &header("Nats-Msg-Id: theirs")).await;
     let mut answers = Vec::new();
     for (subject, line) in [
-        // The pattern `s.*` in the user's rights matches the literal text `s.>`. But used as a pattern, `s.>` also
-        // covers `s.b.1`, which `s.*` does not.
+        // The user's right `s.*` matches the text `s.>`. The request must still be refused, because as a pattern, `s.>`
+        // also covers `s.b.1`, to which the user has no right.
         ("s.>", "Nats-Expected-Last-Subject-Sequence: 0"),
         ("s.a", "Nats-Expected-Last-Msg-Id: guess"),
     ] {

@@ -56,8 +56,9 @@ impl Client {
 }
 
 impl Group {
-    /// Like [`JobHandle::steps`], for the job that was delivered with `receipt`. The receipt must still be valid. If
-    /// the delivery did not have [`crate::RecordDetails::steps`] set, the job has no steps from earlier runs.
+    /// Like [`JobHandle::steps`], for the job that was delivered with `receipt`. The receipt must still be valid.
+    ///
+    /// A job has steps from earlier runs only if [`crate::RecordDetails::steps`] was set in its delivery.
     pub async fn steps(&self, receipt: &str, name: Option<&str>, from: u64) -> Result<StepPage, WorkError> {
         let of = StepsOf::Receipt(receipt.to_owned());
         let page = self

@@ -1,8 +1,8 @@
-//! The messages and the result that the worker loop stores together with a job's acknowledgement. If the cluster
-//! refuses one of them, the loop can sometimes retry without it.
+//! What the worker loop stores together with a job's acknowledgement: the handler's messages and the job's result. If
+//! the cluster refuses one of them, the loop can sometimes retry without it.
 //!
-//! For a queue in log format 5, the node decides whether to keep the result. In all other cases, the result is sent as
-//! one more message, after the others.
+//! For a queue in log format 5, the result is handed to the node, which decides whether to keep it. Otherwise the
+//! result is sent as the last message.
 
 use super::{finish_failure::FinishFailure, handler::JobResults};
 use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError};

@@ -1,5 +1,5 @@
-//! Decides whether any consumer still needs a stored record. `retention: done` and NATS's retention by interest call
-//! this module before they delete a record. A schedule calls it to learn whether its last job is still open.
+//! Decides whether any consumer still needs a stored record. Topics with `retention: done` and NATS streams with
+//! interest retention ask before they delete a record. A schedule asks to learn whether its last job is unfinished.
 
 use std::{
     ops::Bound,
@@ -46,8 +46,8 @@ impl Consumers {
 
     /// Returns whether some consumer still has to process the record at `offset`.
     ///
-    /// A deleted record is needed only while a worker is running it. A record that has used up its attempts at a NATS
-    /// consumer is not needed, or a schedule would wait for that job for ever.
+    /// A deleted record counts only while a worker is running it. A record that has used up its attempts at a NATS
+    /// consumer does not count, because a schedule would otherwise wait for it for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics
             .get(topic)
@@ -140,10 +140,10 @@ impl Consumers {
     }
 
     /// Returns whether any NATS consumer has yet to deliver the message at `offset`, or awaits its acknowledgement.
-    /// Streams with interest-based retention keep the message until then.
+    /// Streams with interest-based retention keep such a message.
     ///
-    /// The search starts after the consumer named `after`. For a new message, pass `None`. Any consumer whose filter
-    /// matches then counts as needing the message.
+    /// The search starts after the consumer named `after`. Pass `None` for a new message, which counts as needed by
+    /// every consumer whose filter matches.
     pub(crate) fn any_nats_consumer_needs(
         &self,
         topics: &Topics,

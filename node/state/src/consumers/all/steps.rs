@@ -87,11 +87,10 @@ impl Consumers {
         self.edit_and_dispatch(key, env, |group, context| group.wake(offset, context));
     }
 
-    /// Marks the job at `offset` as having stored steps. A redrive or a seek of the group clears that mark, so it must
-    /// be set again.
+    /// Marks the job at `offset` as having stored steps again. Requeuing a dead job or seeking the group clears that
+    /// mark.
     ///
-    /// If the current log entry has just delivered the job to a worker that does not support steps, also withdraws that
-    /// delivery.
+    /// If the current log entry has just delivered the job to a worker that does not support steps, takes the job back.
     pub(crate) fn restore_steps_flag(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         if self.get(key).is_some_and(|group| !group.has_steps(offset)) {
             self.edit_and_dispatch(key, env, |group, context| {

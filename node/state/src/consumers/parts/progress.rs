@@ -49,8 +49,8 @@ impl Progress {
     pub(crate) fn record_transition(&mut self, transition: Transition<'_>, job: &PendingJob) {
         match transition {
             Transition::Dead { .. } | Transition::GivenUp => self.exhausted += 1,
-            // A redelivery that was never sent does not count for a group. For a NATS consumer (`holder` is 0) it still
-            // counts, as in `nats-server`.
+            // Take back the count of a redelivery that was never sent. For a NATS consumer (`holder` is 0), keep it, as
+            // `nats-server` does.
             Transition::Unsent if job.holder > 0 && job.attempts > 1 => {
                 self.redeliveries = self.redeliveries.saturating_sub(1);
             }
@@ -61,8 +61,8 @@ impl Progress {
     /// Advances the acknowledgement floor after the job at `offset` has ended. The floor stays below every unfinished
     /// job.
     ///
-    /// `first` is the oldest pending job. `passed` is a lower bound for the offsets of jobs that were skipped and still
-    /// wait for their first delivery, either in a lane or after their key was unlocked.
+    /// `first` is the oldest pending job. Jobs that were skipped and not yet delivered are unfinished too. None of them
+    /// has an offset below `passed`.
     pub(crate) fn advance_ack_floor(
         &mut self,
         offset: u64,

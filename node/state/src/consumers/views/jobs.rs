@@ -186,8 +186,8 @@ impl Consumer {
             || fits(self.backlog.cancelled(self.source(key, topics)).count())
     }
 
-    /// Returns whether the backlog's list of cancelled jobs is more than half full. If so, the caller should keep the
-    /// list from filling up: whenever it cancels a job, it should also delete the job's record at once.
+    /// Returns whether the list of cancelled jobs is more than half full. If so, the caller should delete each job's
+    /// record when it cancels the job, so that the list does not fill up.
     pub(crate) fn has_many_cancelled(&self) -> bool {
         self.backlog.all_cancelled_offsets().len() > MAX_CANCELLED_AHEAD / 2
     }

@@ -69,8 +69,8 @@ fn timers_survive_a_crash_of_all_nodes() {
     });
 }
 
-/// Regression test: the delay before a retry must not begin again when the node restarts. That requires the time to be
-/// written to the log even while the group has no members.
+/// Regression test: a restart of the node must not reset a job's retry delay. So the node must write the passing time
+/// to the log, even while the group has no members.
 #[test]
 fn the_log_keeps_the_time_while_a_job_waits_for_its_next_attempt() {
     let mut cluster = crate::line::start_single_node();

@@ -74,8 +74,8 @@ impl Revocations {
 
     /// Returns whether the nodes are allowed to refuse this connection even if it was never revoked.
     ///
-    /// The nodes remember only a limited number of revocations. Once that limit is exceeded, they cannot rule out that
-    /// a connection opened before the last revocation was revoked.
+    /// The nodes remember only a limited number of revocations. Once they have forgotten some, any connection opened
+    /// before the last revocation might be a revoked one.
     fn may_be_forgotten(&self, sender: Sender) -> bool {
         self.indexes.len() > STATE_LIMITS.revoked_names && self.indexes.last() > Some(&sender.opened_index)
     }

@@ -199,8 +199,7 @@ impl Backlog {
     /// Decodes the lanes (the sets of jobs with a common key prefix). Call it after the pending jobs and the lanes'
     /// settings have been decoded.
     ///
-    /// The lanes' counters are rebuilt from `jobs`. During a restore, they are rebuilt from `arrived`, the restored
-    /// pending jobs, instead.
+    /// Rebuilds the lanes' counters from the pending jobs: from `arrived` during a restore, and otherwise from `jobs`.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,
@@ -292,7 +291,7 @@ impl Backlog {
         lanes
     }
 
-    /// Returns whether the backlog's copies of the format and the definition equal `format_rules` and `definition`.
+    /// Returns whether the backlog's own copies of `format_rules` and `definition` equal the given values.
     pub(crate) fn has_same_rules(
         &self,
         format_rules: FormatRules,

@@ -1,6 +1,8 @@
 //! Tests that a job keeps its unique name and its key while its handler runs, and that names and keys never make two
-//! jobs wait for each other. Log format 5 was released with faults here and must not change, so the tests also check
-//! that those faults still occur in format 5.
+//! jobs wait for each other.
+//!
+//! The released log format 5 breaks these rules. Its behaviour must not change, so the tests also check that it still
+//! breaks them.
 
 use wiber_protocol::{
     job_op::Replaceable,

@@ -1,7 +1,7 @@
 //! The workers for a test of two features in combination.
 //!
-//! The handler of the main job, or of its first child, does the worker's part of each feature when the test starts that
-//! feature. In between, it keeps extending its job's deadline. All other jobs end at once.
+//! One handler takes part in the test: that of the main job, or of its first child. It keeps extending its job's
+//! deadline, and acts whenever the test starts a feature. All other jobs end at once.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -104,8 +104,8 @@ impl FeaturePairRun {
     /// options if the cluster refuses them.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD_JOB_ID, "sibling"]);
-        // In log format 5, use plain children without a key if the second feature under test turns on ordering by key.
-        // Turning that on can block a child that has a key.
+        // In log format 5, turning on ordering by key can block a child job that has a key. So if the second feature
+        // under test turns it on, use children without a key.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
         if is_safe && run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {

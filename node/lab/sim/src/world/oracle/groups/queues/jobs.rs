@@ -69,8 +69,8 @@ struct Job {
     /// The offset of the job's latest dead letter. If the dead job is run again, the dead letter takes the place of its
     /// original record.
     letter: Option<u64>,
-    /// Set once the job's stored message is deleted. The first item lists the states in which the job can then end
-    /// without being acknowledged. The second is true if the group is allowed to notice the deletion late.
+    /// Set once the job's stored message is deleted: `(the states in which the job can now end without an
+    /// acknowledgement, whether the group is allowed to notice the deletion late)`.
     fate: Option<(States, bool)>,
 }
 
@@ -175,9 +175,10 @@ impl Jobs {
         ));
     }
 
-    /// Returns whether the reported counts `told` match the group's counts after the entry `since`, or after any later
-    /// entry. Does not distinguish running from retrying jobs, because a node whose clock is ahead of the log can count
-    /// a running job as retrying.
+    /// Returns whether `told` matches the group's job counts at the log entry `since`, or at any later entry.
+    ///
+    /// Running and retrying jobs are counted together, because a node whose clock is ahead of the log can report a
+    /// running job as retrying.
     pub(super) fn had_counts(&self, told: JobCounts, since: u64) -> bool {
         let merged = |counts: JobCounts| JobCounts {
             running: 0,
@@ -198,10 +199,9 @@ impl Jobs {
         self.all.get(&offset).map(|job| !job.is_open())
     }
 
-    /// Returns when the job was acknowledged, which is when its `keep_done` period starts.
+    /// Returns when the job was acknowledged, if its `keep_done` period starts at that time.
     ///
-    /// Returns `None` if the period starts when the record arrived instead. For example, that applies to a job with a
-    /// dead letter, because it has already ended once.
+    /// Returns `None` if the period starts at the record's arrival instead, for example for a job that was once dead.
     pub(super) fn done_ms(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }

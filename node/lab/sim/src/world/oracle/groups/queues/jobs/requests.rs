@@ -14,7 +14,8 @@ use super::{super::Records, CheckedEntry, GONE_STATES, Jobs};
 use crate::{count::Count, world::World};
 
 impl Jobs {
-    /// Applies a request to the model. `outcome` is the request's result in the reference state.
+    /// Applies a request to the model. `outcome` is the result that the request had in the reference copy of the nodes'
+    /// state.
     pub(in super::super) fn apply(
         &mut self,
         step: CheckedEntry<'_>,
@@ -160,8 +161,7 @@ impl Jobs {
         }
     }
 
-    /// Applies a request to run jobs now. Like [`Self::cancel`] and [`Self::resolve_dead_letters`], returns the minimum and the
-    /// maximum number of jobs that the request affects.
+    /// Applies a request to run jobs now. Returns how many jobs it affects, as `(minimum, maximum)`.
     fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
         if resumes {
             self.deferred_until_ms = 0;
@@ -218,8 +218,8 @@ impl Jobs {
         (count, count)
     }
 
-    /// Expects a purge to cancel each unfinished job that was once dead and then redriven. Applies to the jobs below
-    /// the offset `before`, and if `key` is set, only to those with that key.
+    /// Expects a purge to cancel the unfinished jobs that were requeued from the dead letters. The purge covers the
+    /// offsets below `before`. If `key` is set, it covers only jobs with that key.
     pub(in super::super) fn purge_redriven(&mut self, before: u64, key: Option<&str>) {
         for (_, job) in self.all.range_mut(..before) {
             if job.is_open() && job.letter.is_some() && (key.is_none() || job.key.as_deref() == key) {
