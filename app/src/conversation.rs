@@ -289,8 +289,8 @@ fn messenger_href(context: Context) -> String {
     prefixed(&format!("/messages{}", query.unwrap_or_default()))
 }
 
-/// Renders a link to `sorted`, the usual topic for these two people. It is shown instead of the message form when
-/// another topic is open, because sending there would split their history across two topics.
+/// Renders a link to `sorted`, the usual topic for these two people. If they have another topic open, the link replaces
+/// the message form, so that their history stays in one topic.
 fn shared_topic_notice(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
     let href = context.seat.map_or_else(

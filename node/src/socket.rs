@@ -20,8 +20,8 @@ pub(crate) const IDLE_READ_BYTES: usize = 512;
 /// quarter of it.
 const READ_BUFFER_GROWTH_FACTOR: usize = 4;
 
-/// Timeout for a client to send the rest of a large line, body or batch. The timeout starts when the connection gets
-/// its memory permit.
+/// Timeout for a client to send the rest of a large line, body or batch. It starts once memory has been reserved for
+/// that input.
 pub(crate) const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The byte streams from a client and to a client.

@@ -41,8 +41,8 @@ impl AddressTracker {
     /// when the gateway started.
     pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
         let (configured, mut content) = (listed.len(), Vec::new());
-        // `stored` holds the address that the membership last listed for each voter, by (cluster, node name).
-        // `announced` holds the new address of each node whose listed address has changed, by node name.
+        // `stored`: each voter's last known address in the membership, by (cluster, node name).
+        // `announced`: the new address of each node that has moved, by node name.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
             sleep(CHECK_INTERVAL).await;

@@ -49,8 +49,8 @@ enum SharedConnection {
 }
 
 impl SharedConnection {
-    /// Tries to open a channel on this connection. Returns `None` if the caller must connect first. Otherwise returns
-    /// the value that [`NodeConnections::channel`] should return.
+    /// Tries to open a channel on this shared connection. Returns `None` if the caller must connect first, or else the
+    /// result for [`NodeConnections::channel`].
     fn channel(&self) -> Option<io::Result<Option<Channel>>> {
         match self {
             Self::Untried => None,

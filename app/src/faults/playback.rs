@@ -98,7 +98,7 @@ fn summary(playback: &Playback) -> String {
     )
 }
 
-/// Draws the publishes on a logarithmic scale, shaded while the faults are in effect.
+/// Draws the publishes' durations on a logarithmic scale. The time with faults is shaded.
 #[allow(clippy::cast_precision_loss, reason = "a scenario has few publishes")]
 fn publish_duration_bars(playback: &Playback) -> Markup {
     let planned = (playback.scenario.seconds * 1_000 / PUBLISH_INTERVAL_MS) as f64;

@@ -96,7 +96,8 @@ fn ids(messages: &[SeenMessage]) -> Vec<&str> {
     messages.iter().map(|message| &*message.id).collect()
 }
 
-/// Draws the orders of origin, arrival and delivery side by side. Lines cross where a message overtakes another.
+/// Draws the messages in three orders side by side: as published, as they arrived, and as delivered. Lines cross where
+/// a message overtakes another.
 fn order_figure(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
     let y_of = |place: usize| (place + 1) * ROW_PX - 6;
     let (mut lines, mut marks, mut spoken) = (Markup::default(), Markup::default(), Vec::new());

@@ -21,8 +21,7 @@ use super::{
 const MAX_DRAWN_EVENTS: usize = 512;
 /// A link to a time selects an event only if the event lies within this many microseconds of that time.
 pub const MAX_LINK_DISTANCE_US: i64 = 3_000_000;
-/// Maximum time that a running node's events lag behind the other nodes' events on their way to the page, in
-/// microseconds.
+/// How much later one running node's events can reach the page than those of the other nodes, in microseconds.
 const MAX_ARRIVAL_LAG_US: i64 = 300_000;
 /// If at most this many events are ahead of the slowest node, they are drawn at once. More events than this wait until
 /// the other nodes have reported the same period.
@@ -58,8 +57,8 @@ pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
         .filter(|event| !is_heartbeat_or_probe(event) && !is_read_index_event(event));
-    // If too many events are newer than the slowest node's last event, hold them all back. Otherwise drop only the
-    // events that lie far in the future. Their timestamps come from a wrong clock that has not been corrected yet.
+    // If too many events are newer than the slowest node's last event, hold them all back. Otherwise hide only the
+    // events far in the future, which come from a wrong clock.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
@@ -87,9 +86,8 @@ pub fn fitting_range(
     scale: Scale,
     width: i64,
 ) -> Range<usize> {
-    // Prefer the range with the newest events, unless `middle_us` lies before its middle. This keeps the picture
-    // unchanged when the user pauses. A fresh search around `middle_us` could pick a different range, because adding an
-    // event does not always increase the width.
+    // Keep showing the newest events, unless `middle_us` is earlier than the middle one of them. Then the picture does
+    // not jump when the user pauses, as it could with a fresh search around `middle_us`.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(
@@ -134,8 +132,8 @@ pub fn selected<'a>(
         return known.iter().copied().find(|event| id.identifies(event));
     }
     let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
-    // Many events can share a millisecond. Prefer role changes, votes and faults, because the links come from the list
-    // *What happened*, and that list shows these kinds of event.
+    // Many events can share a millisecond. Prefer role changes, votes and faults: the links come from the list *What
+    // happened*, which shows these events.
     let rank = |event: &&TraceEvent| {
         let after_us = event.corrected_us - at_us;
         let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);

@@ -154,7 +154,7 @@ impl Editor {
         if edited.as_ref().is_some_and(|record| record.text.contains("\r\n")) && !text.contains('\r') {
             text = text.replace('\n', "\r\n");
         }
-        // In a NATS bucket, delete a key with the header `KV-Operation: DEL`, so that the bucket keeps the key's
+        // In a NATS bucket, mark a deletion with the header `KV-Operation: DEL`, so that the bucket keeps the key's
         // history.
         let headers = match &edited {
             _ if deletes => Vec::from_iter(is_bucket.then(|| ("KV-Operation".to_owned(), "DEL".to_owned()))),

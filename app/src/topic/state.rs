@@ -49,8 +49,7 @@ impl Topic {
     /// Returns the key prefix `$KV.<bucket>.` if the topic is a NATS bucket.
     pub(super) fn bucket_prefix(self) -> Option<String> {
         let prefix = format!("$KV.{}.", self.name.read_value().strip_prefix("KV_")?);
-        // Assume that a topic named `KV_...` is a bucket, unless the report on its groups shows that it is a plain
-        // topic.
+        // Assume that a topic named `KV_...` is a bucket, unless the list of its groups shows that it is a plain topic.
         (!self.groups.is_plain_topic()).then_some(prefix)
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct QueuesOptions {
     /// List only the queues that match this name or pattern, such as `mails.*`
     #[arg(value_parser = topic::pattern)]
     pattern: Option<String>,
-    /// Whether `pattern` is the word of an action that lacks its queue, as in `wiber queues show`.
+    /// Whether `pattern` is really a subcommand whose queue argument is missing, as in `wiber queues show`.
     #[arg(skip)]
     pub(crate) is_bare_action: bool,
     /// Print JSON
@@ -155,7 +155,7 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Returns the pattern of the queues to list. An action word without a queue argument is treated as a queue's name,
+/// Returns the pattern of the queues to list. A subcommand without a queue argument is treated as a queue's name,
 /// because scripts rely on that. For example, `wiber queues show` lists the queue named `show`.
 fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Option<&'a str> {
     let exists = |name: &str| queues.iter().any(|queue| queue.name == name);

@@ -30,7 +30,7 @@ impl<const TABLE: usize> NamedSettings<TABLE> {
 impl<const TABLE: usize> Args for NamedSettings<TABLE> {
     fn augment_args(command: Command) -> Command {
         command.args(Self::FIELDS.iter().map(|field| {
-            // Queues and groups have the actions `pause` and `resume`. A lane has only this option.
+            // For queues and groups, the help points to the action `pause`. Lanes have no such action.
             if TABLE == 0 && field.name == "paused" {
                 let help = format!("{}. The usual way is the action `pause`", field.help);
                 option(field).help(help).help_heading("Other ways")

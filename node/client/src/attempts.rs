@@ -125,8 +125,8 @@ impl Inner {
                 command.clone(),
                 until,
                 move |answer: &Answer| {
-                    // The answer `OLDER_FORMAT` proves that no earlier attempt took effect, so tell `judge` that. The
-                    // log format never decreases, so it was too old for the earlier attempts as well.
+                    // Tell `judge` that no earlier attempt took effect if the answer is `OLDER_FORMAT`. The log format
+                    // never decreases, so it was too old for those attempts as well.
                     judge(answer, is_open && answer.reply != OLDER_FORMAT)
                 },
             )
@@ -207,8 +207,8 @@ impl Inner {
             to.publishes.ask_checking_format(command, cluster.cloned(), verbs),
         )
         .await;
-        // Mark the connection as lost only if the attempt's own timeout expired before the caller's deadline. All calls
-        // share this connection, so one call with a short deadline must not break it for the others.
+        // Mark the connection as lost only if the attempt used its full timeout. All calls share this connection, so
+        // one caller's short deadline must not break it for the others.
         if answer.is_err() && attempt_end < until {
             self.dialer.lost.mark_lost(to.publishes.name());
         }

@@ -130,8 +130,8 @@ impl Discovery {
                 self.add_verified_nodes(client, &line.cluster_id, line.nodes.clone())
                     .await;
             }
-            // No node has listed the members, so look for the cluster at every other known address. All members may
-            // have been replaced since the last refresh.
+            // No node answered with the list of members. They may all have been replaced since the last refresh, so try
+            // the remaining known addresses.
             (_, Some(own)) => {
                 let leads = [self.learned.clone(), client.dialer.fallback_addresses()].concat();
                 self.add_verified_nodes(client, &own, leads).await;
@@ -168,8 +168,7 @@ impl Inner {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops the current search for the cluster's nodes by incrementing its generation number, the epoch. Returns the
-    /// epoch for the next search.
+    /// Stops the current search for the cluster's nodes. Returns the epoch (generation number) for the next search.
     pub(crate) fn end_discovery(&self) -> u64 {
         let mut epoch = self.discovery_epoch();
         *epoch += 1;

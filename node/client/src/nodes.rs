@@ -104,8 +104,7 @@ impl Nodes {
         counts.fold(0, usize::wrapping_add)
     }
 
-    /// Returns the position of the first used node from `at` on. After the last node, the search continues with the
-    /// first one.
+    /// Returns the position of the first node in use, searching from `at` and wrapping around at the end.
     pub(crate) fn first_used_from(&self, at: usize) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let positions = (0..nodes.len()).map(|step| (at + step) % nodes.len());

@@ -147,9 +147,9 @@ pub struct ReadPage {
 }
 
 impl ReadPage {
-    /// Returns the offset where the topic's newest `count` records start. If the topic has fewer records, returns the
-    /// offset of its oldest record. This counts offsets, so fewer than `count` records follow if the topic has gaps.
-    /// [`crate::ReadAll::first_offset`] counts actual records.
+    /// Returns the offset where the topic's newest `count` records start, or the oldest offset if there are fewer.
+    /// Deleted records count too, so fewer than `count` records may remain from there on.
+    /// [`crate::ReadAll::first_offset`] counts only existing records.
     pub fn first_of_last(&self, count: u64) -> u64 {
         let first = (self.high_watermark + 1).saturating_sub(count);
         first.max(self.log_start_offset).max(1)

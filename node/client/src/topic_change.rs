@@ -45,8 +45,8 @@ impl TopicChange {
         self
     }
 
-    /// If `only_own` is true, cancelling another user's job fails, even if this client's user has the right to manage
-    /// the queue. Nodes before 0.4.0 cancel the job regardless.
+    /// If `only_own` is true, the client cannot cancel another user's job, even if it has the right to manage the
+    /// queue. Nodes before 0.4.0 ignore this setting.
     #[must_use]
     pub fn only_own(mut self, only_own: bool) -> Self {
         self.only_own = only_own && matches!(self.op, TopicAction::Cancel { .. });

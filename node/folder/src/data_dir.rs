@@ -155,8 +155,8 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
     in_place::set_aside(&path, now_us)
 }
 
-/// Makes the service's user the owner of all files in a node's folder. Call it after root has written there. The
-/// service's user is assumed to be the folder's owner. If root owns the folder, the data root's owner is used instead.
+/// Gives all files in a node's folder back to the folder's owner, who is assumed to run the service. Call it after root
+/// has written there. If root owns the folder, the files go to the owner of the parent folder.
 pub fn chown_to_service_user(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
     fn chown_recursively(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {

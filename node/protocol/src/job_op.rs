@@ -31,8 +31,8 @@ pub const HEADER_KILL: &str = "kill";
 pub enum JobOp {
     /// The message is a job with these options.
     Enqueue(Terms),
-    /// The message is a job's result or error. In the log, it follows the worker's answer for that job, and it is
-    /// stored only if that answer has taken effect.
+    /// The message is a job's result or error. It follows the worker's report on that job in the log, and is stored
+    /// only if the report took effect.
     Note {
         queue: Arc<str>,
         receipt: Receipt,
@@ -62,14 +62,14 @@ impl JobOp {
     }
 }
 
-/// A condition that a delayed message must meet to be cancelled. A node checks the user's permission before it writes
-/// the cancellation. But another message with the same id can replace the checked message before the commit. So the
-/// state machine checks this condition when it applies the cancellation.
+/// A condition that a delayed message must meet to be cancelled. It is checked when the cancellation is applied. The
+/// earlier permission check is not enough, because another message with the same id can replace the checked one before
+/// the commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cancellable {
     /// Cancels the message only if it was written at this position of the log.
     At { log_index: u64, ordinal: u32 },
-    /// Cancels the message only if it is not a job, or is a job that this user enqueued.
+    /// Cancels a job only if this user enqueued it. A message that is not a job is always cancelled.
     Own(Option<Arc<str>>),
 }
 
@@ -91,8 +91,7 @@ pub struct Terms {
     /// The user who enqueues the job. `None` in a cluster without users.
     pub user: Option<Arc<str>>,
     pub may_replace: Replaceable,
-    /// Whether to treat a duplicate id as for a plain message: it fails the job's whole batch, and is reported with the
-    /// same outcomes.
+    /// If true, a duplicate id fails the job's whole batch, and is reported as it would be for a plain message.
     pub is_sole: bool,
 }
 
@@ -124,14 +123,15 @@ pub enum JobOutcome {
     PriorityInOrder,
     /// The result or the error was not stored.
     NoteDropped,
-    /// The result of retrying or cancelling jobs. If `is_full`, the queue had no capacity to retry or cancel the
-    /// remaining jobs.
+    /// The result of retrying or cancelling jobs. `is_full` means that the request stopped early, because the queue had
+    /// no capacity for the remaining jobs.
     Steered {
         count: u32,
         skipped: u32,
         is_full: bool,
     },
-    /// The result of a step or a signal that stored no value. If a value is stored, the outcome is `Published` instead.
+    /// The outcome of a job step or a signal, if no value was stored. With a stored value, the outcome is `Published`
+    /// instead.
     Stepped(Stepped),
     StepRefused(StepRefusal),
 }

@@ -60,7 +60,7 @@ impl Harm {
     }
 }
 
-/// What a node has seen of a group's work since its own start. It is a few seconds old at most.
+/// A group's progress, as one node has observed it since the node started. The data is at most a few seconds old.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -79,7 +79,7 @@ pub struct Progress {
     /// an estimate. Neither kind of job counts as a problem.
     pub sleeping: u64,
     pub behind_sleepers: u64,
-    /// Whether jobs with stored steps could start, but the group's workers do not support steps.
+    /// Whether jobs that have stored steps are held up because no worker of the group supports steps.
     pub lacks_worker_for_steps: bool,
     /// The jobs done per second. This rate and the rate of failures are measured over about five seconds. A failure is
     /// an attempt that was nacked or rejected, timed out or lost its worker.
@@ -88,9 +88,9 @@ pub struct Progress {
     /// The share of failures among the attempts of about the last two minutes, from 0 to 1. It is reset after 20
     /// successes in a row.
     pub failed_share: f64,
-    /// For how long the group has had unfinished jobs without any job getting done or going to sleep.
+    /// How long the group has been stuck: it has unfinished jobs, but none has completed or gone to sleep.
     pub stalled_ms: u64,
-    /// For how long every attempt has failed. `timeouts` says how many of these attempts have timed out.
+    /// How long the group's attempts have all been failing. `timeouts` counts the attempts among them that timed out.
     pub failing_ms: u64,
     pub timeouts: u64,
     /// The age of the oldest job that is waiting, running or retrying, and does not sleep.

@@ -86,9 +86,9 @@ pub struct Record {
     pub group_op: Option<GroupOp>,
     /// The key, the time to live and other fields. A record that has any of them needs log format 2.
     pub extras: Option<Box<Extras>>,
-    /// The client connection that sent the record, if the connection has a name. Its only purpose is to refuse the
-    /// record if that connection is revoked. So only [`Batch::encode_for`] writes the field (from log format 5 on), and
-    /// only [`Batch::decode`] reads it.
+    /// The client connection that sent the record, if the connection has a name. It lets the cluster refuse records
+    /// from revoked connections. Only [`Batch::encode_for`] writes this field (from log format 5 on), and only
+    /// [`Batch::decode`] reads it.
     pub sender: Option<Sender>,
     pub body: Bytes,
 }

@@ -293,8 +293,8 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(() => isCleaning);
       const second = await queue.enqueue(0, { unique: "u", onDuplicate: "replace" });
       await (event === "cancel" ? first.cancel() : first.signal("go", 1));
-      // Await a delayed job. If the cancellation has wrongly released `second`, then `second` runs during this delay,
-      // before the cleanup ends.
+      // Let some time pass by awaiting a delayed job. If `second` was wrongly released, it runs now, before the cleanup
+      // ends.
       await (await queue.enqueue(0, { delayMs: 200 })).result(PATIENCE_MS);
       isClean = true;
       assert.equal(await second.result(PATIENCE_MS), true);

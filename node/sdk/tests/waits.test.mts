@@ -1,4 +1,4 @@
-/** Tests waits in which a careless handler could hang. These tests need no cluster. */
+/** Tests situations in which a careless handler could wait forever. These tests need no cluster. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

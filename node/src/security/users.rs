@@ -19,9 +19,8 @@ use wiber_protocol::config::UserEntry;
 
 /// If any password has a slow hash, a refusal takes at least this long.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-/// Maximum number of tokens with a slow hash. A token does not name its user, so in the worst case a first login
-/// computes one slow hash for each of these tokens. All these hashes must finish within the clients' timeout of two
-/// seconds.
+/// Maximum number of tokens with a slow hash. A token does not name its user, so a first login may have to try all
+/// these hashes. That must fit into the clients' timeout of two seconds.
 const MAX_SLOW_TOKENS: usize = 3;
 
 /// What a client has sent to log in.
@@ -37,7 +36,8 @@ pub(super) struct Users {
     turn: Arc<Semaphore>,
 }
 
-/// One password of a user. A reload keeps the account if neither the password nor the rights have changed.
+/// One of a user's passwords, with the user's rights. Reloading the configuration keeps this account if neither has
+/// changed.
 pub(super) struct Account {
     user: Arc<User>,
     entry: UserEntry,
@@ -45,7 +45,7 @@ pub(super) struct Account {
     /// are compared in constant time.
     right: OnceLock<blake3::Hash>,
     wrong: Mutex<Option<blake3::Hash>>,
-    /// Serialises the login attempts for one user, so that these attempts delay other users by one slow hash at most.
+    /// Makes one user's login attempts run one at a time. So they delay other users by at most one slow password hash.
     turn: Semaphore,
 }
 

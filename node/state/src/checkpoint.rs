@@ -59,8 +59,7 @@ pub struct Checkpoint {
     pub revocations: Revocations,
     pub restores: Restores,
     pub streams: Streams,
-    /// The NATS consumers, in log format 2 only. From format 3 on, all consumers are saved in the index segments'
-    /// deltas instead.
+    /// The NATS consumers, in log format 2 only. Later formats save all consumers in the index segments instead.
     pub consumers: Changes<Key, Arc<Consumer>>,
     /// The large deletions that are in progress. `None` before log format 3.
     pub sweeps: Option<Sweeps>,

@@ -42,18 +42,20 @@ mutants! {
     RevocationsNotInCheckpoint,
     /// Truncating the log keeps one entry too many.
     TruncateOffByOne,
-    /// A snapshot replaces the log up to the last applied entry, including records that retention has not deleted. A
-    /// node that installs the snapshot never gets these records.
+    /// A snapshot replaces the whole applied log, even the records that should still be kept. A node that installs the
+    /// snapshot never gets these records.
     SnapshotAtLastApplied,
     /// The leader computes the age of records from its wall clock, which can jump.
     AgeByWallClock,
-    /// The leader deletes records by the retention in its own `cluster.yaml`, instead of the agreed retention.
+    /// The leader deletes records according to the retention limits in its own `cluster.yaml`, instead of those that
+    /// the cluster agreed on.
     RetentionOfOwnFile,
     /// The error bound of cluster time is reported ten times too small.
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
     HandOutUnchecked,
-    /// A node keeps requesting messages for a NATS consumer although it is too far behind to apply these requests.
+    /// A node keeps asking for messages for a NATS consumer, although it lags too far behind the log to apply its own
+    /// requests.
     BehindNodePulls,
     /// A node that is behind keeps its NATS clients, and sends them heartbeats.
     HeartbeatsWhileBehind,
@@ -68,8 +70,8 @@ mutants! {
     /// If the disk is too full to store a job's result, the job does not end until space is freed.
     /// Only `--full-queue` detects this.
     ResultWaitsForRoom,
-    /// Cleaning does not refill the disk reserve after workers have used it up.
-    /// Only `--full-queue` detects this.
+    /// After workers have used up the reserved disk space, log cleaning does not refill it. Only `--full-queue` detects
+    /// this.
     StarvedQueueIgnored,
     /// A node stays in service although its disk hangs.
     HungDiskUnnoticed,
@@ -84,7 +86,7 @@ mutants! {
     /// The leader confirms its leadership for a strong read with stale replies: the followers were asked before the
     /// read arrived.
     ReadConfirmedEarly,
-    /// A leader confirms a follower's strong read although these two nodes do not form a majority.
+    /// A leader approves a follower's strong read, although the leader and that follower alone are not a majority.
     ReadWithoutMajority,
     /// A leader answers a strong read without asking any other node.
     LeaderReadsAlone,
@@ -100,7 +102,7 @@ mutants! {
     FirstEntryOnlyFromFounder,
     /// A node does not tell its peer that a large request is still arriving.
     ArrivalNotReported,
-    /// A leader that searches for the end of a follower's log sends entries with each attempt.
+    /// While a leader searches for the end of a follower's log, it needlessly sends entries with every probe.
     ProbesCarryEntries,
     /// A leader keeps deleted entries on its disk until a slow follower has received them.
     SlowFollowerHoldsPurge,
@@ -109,7 +111,7 @@ mutants! {
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
     GapsNotInCheckpoint,
-    /// A checkpoint omits the unfinished sweeps, so a purge stops half way after a restart.
+    /// A checkpoint omits the large deletions that are in progress, so a purge stops half way after a restart.
     SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
@@ -130,8 +132,8 @@ mutants! {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
-    /// A worker's answer to a job was lost, so the receipt has expired. When the worker asks whether its answer took
-    /// effect, the node wrongly reports an acknowledgement.
+    /// A worker's answer never reached the log. When the worker asks whether the answer took effect, the node wrongly
+    /// says that the job was acknowledged.
     ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
@@ -139,7 +141,7 @@ mutants! {
     SettingNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
-    /// When a holder acknowledges a record, the deadlines of its later records do not restart. So these records can
+    /// When a worker acknowledges a record, the deadlines of its later records do not restart. So these records can
     /// time out while they wait in the client's buffer.
     BufferCostsAttempts,
     /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
@@ -215,7 +217,7 @@ mutants! {
     RecordMissesFailure,
     /// The statistics per job name omit the failed attempts.
     FiguresMissFailure,
-    /// A job that replaces a running job starts before the running job has ended.
+    /// A job that replaces a running job starts without waiting for that job to end.
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,
@@ -223,7 +225,8 @@ mutants! {
     KillForgotten,
     /// A program's first use of a queue overwrites the operator's settings with those in the program's code.
     StartUndoesOperator,
-    /// A worker's claim to report a crashed job expires at once, so a second worker can claim the same crash.
+    /// A worker's exclusive right to report a crashed job expires at once, so a second worker can report the same
+    /// crash.
     CrashClaimedTwice,
     /// A delivery does not tell the worker that the job has stored steps, so the worker runs those steps again.
     StepsNotAnnounced,
@@ -235,7 +238,7 @@ mutants! {
     EarlySignalLost,
     /// A parent wakes while one child is still open.
     ParentWakesEarly,
-    /// When a child's queue is deleted, the parent's join does not count that child as ended.
+    /// When a child job's queue is deleted, its parent keeps waiting for it.
     DeletedChildNotCounted,
     /// Unfinished child jobs keep running after their parent has ended.
     ChildrenOutliveParent,
@@ -245,23 +248,24 @@ mutants! {
     WaitMissesEnd,
     /// A client that reads topics by a pattern also gets the hidden records that store the results and errors of jobs.
     NotesMatchPatterns,
-    /// A read marker is written without the condition that no other write came first.
+    /// A user's read position in a conversation is written without checking that no other write came first.
     MarkerUnconditional,
     /// A read marker is stored although its conversation was deleted meanwhile.
     LateMarkerStored,
-    /// If the node that delivered an isolated job fails, the job counts towards `max_running` for ever.
+    /// A job that must run alone counts towards `max_running` for ever if the node that delivered it fails.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.
     OrderTakesRunningJob,
     /// When one job times out, its worker also loses its other jobs, although it keeps extending their deadlines.
     TimeoutTakesNeighbours,
-    /// A cancelled job frees its unique name and its key at its deadline, although its worker still extends it.
+    /// A worker keeps extending the deadline of a cancelled job, but the job frees its unique name and its key at the
+    /// old deadline.
     CancelledJobNotExtended,
-    /// A job that its worker extends after a timeout does not count as running again.
+    /// A worker extends a job's deadline after the job has timed out, but the job is not marked as running again.
     LateExtensionIgnored,
-    /// The receipt of a retried job expires when a full disk ends its worker's membership.
+    /// A dead job is retried, and then a full disk removes its worker from the group. The job's receipt wrongly expires.
     ExcusedRetryExpires,
-    /// The order by key can be turned on while parents wait for children that have keys.
+    /// `order: key` can be turned on while parent jobs are waiting for child jobs that have keys.
     OrderTrapsChildren,
     /// A sleeping job keeps its key locked after the order by key was turned off.
     SleeperKeepsKey,
@@ -269,22 +273,24 @@ mutants! {
     FailedJoinStaysClosed,
     /// A retried parent does not rerun the children whose results are missing.
     MissingResultNotRenewed,
-    /// A step of a running job enqueues a new job under the running job's unique name. The new job is dropped as a
-    /// duplicate.
+    /// A running job enqueues its successor from a step, under its own unique name. The successor is wrongly dropped as
+    /// a duplicate.
     StepSuccessorDropped,
     /// A child job that was enqueued without asking for a result does not keep its result for its parent.
     ChildKeepsNoResult,
-    /// A dead job keeps its key locked, and a newer job with the same unique name waits for that key. The dead job
-    /// cannot be retried, so the two block each other.
+    /// A dead job keeps its key locked, but loses its unique name to a newer job. Then the dead job cannot be retried,
+    /// and the newer job waits for the key forever.
     ParkedJobLosesName,
-    /// A job with a unique name goes to sleep while its handler still runs, although the worker has asked to keep the
-    /// job until the handler has ended.
+    /// A job with a unique name goes to sleep too early: its handler is still running, and the worker has asked to keep
+    /// the job until the handler ends.
     SleepBeforeCleanup,
-    /// Retrying a parent applies only to the join that its last error names, and not to the parent's other joins.
+    /// Retrying a parent job affects only the `join` (wait for child jobs) named in its last error. The parent's other
+    /// `join` calls are ignored.
     RetryCoversOneJoin,
     /// Storing a child with its parent's key makes `keep_per_key` delete the parent.
     ChildDisplacesParent,
-    /// A join's end is dated when its parent runs again, instead of when its last child ended.
+    /// A parent's wait for its child jobs gets the wrong end time: when the parent runs again, instead of when the last
+    /// child ended.
     JoinEndsLate,
     /// On a full disk, a child's result is dropped as early as any other result, although the parent waits for it.
     AwaitedResultGoesFirst,

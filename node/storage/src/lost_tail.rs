@@ -75,8 +75,8 @@ pub(crate) fn last_frame(
     let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
         return Ok(None);
     };
-    // Only zeros may follow the last frame. But zeros could also be damage that has wiped out later frames. Such damage
-    // could start inside this frame, so also require that the last 8 bytes of its entry are not all zero.
+    // Make sure that this frame is really the last. Only zeros may follow it, and its own last 8 bytes must not be all
+    // zero. Otherwise, damage could have zeroed the file from inside this frame on, wiping out later frames.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -274,8 +274,8 @@ fn scan_frame(
     Ok(checks.map(|()| frame))
 }
 
-/// Returns the highest `flushed_end` in the valid frame headers after `position`. All entries below that index were
-/// flushed, so an invalid one among them is damage and not an interrupted write.
+/// Returns the log index below which all entries are known to have been flushed, according to the valid frame headers
+/// after `position`. An invalid entry below that index is damage, not an interrupted write.
 pub(crate) fn flushed_end_after(
     window: &mut BufferedFile,
     seed: FrameSeed,

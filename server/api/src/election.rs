@@ -31,7 +31,7 @@ pub struct ElectionStory {
     pub headline: String,
     /// How long the nodes waited for their leader before the first one acted.
     pub silence_us: i64,
-    /// How long the election took, from its first step. Steps after this time describe what followed the election.
+    /// How long the election took, from its first step. Any later steps show what happened after the election.
     pub took_us: i64,
     pub steps: Vec<ElectionStep>,
 }

@@ -63,9 +63,8 @@ async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> a
     Ok(())
 }
 
-/// Splits `tail` into the entries that the node found on its disk and the entries that it fetched. An entry whose term
-/// is newer than `disk.last_term` counts as fetched, even if its index is within `disk.last_index`: it has replaced the
-/// disk's entry at that index.
+/// Splits `tail` into the entries that the node found on its disk and the entries that it fetched. An entry with a term
+/// above `disk.last_term` was always fetched, even if the disk had an older entry at the same index.
 fn split_found_and_fetched(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
     tail.split_at(
         tail.partition_point(|entry| entry.index <= disk.last_index && entry.term <= disk.last_term),

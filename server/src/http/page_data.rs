@@ -21,10 +21,11 @@ use wiber_app::rest::{Answer, Answers};
 
 use crate::request::ApiError;
 
-/// Maximum number of fetch rounds for one page. Several rounds can be needed, because rendering with one answer can
-/// request further answers.
+/// Maximum number of fetch rounds for one page. A page can need several, because rendering one answer can trigger more
+/// requests.
 const MAX_ROUNDS: usize = 3;
-/// How long a page waits for all its answers. The browser requests the missing ones itself.
+/// How long the server waits for the API answers that it embeds in a page. The browser requests the missing ones
+/// itself.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Maximum size of an answer that is embedded in the page. The browser requests a larger answer itself.
 const MAX_ANSWER_BYTES: usize = 2 << 20;

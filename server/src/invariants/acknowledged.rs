@@ -1,9 +1,8 @@
 //! Checks that every acknowledged entry is stored on a majority. A publisher gets its OK when its entry is committed.
 //! So each commit index that a leader reports is a *claim* that a majority has flushed the log up to that index.
 //!
-//! The claim passes when a majority of the voters report the flush themselves. A voter that reports a lower flushed
-//! index counts against the claim only if its report also shows the commit. Otherwise the report might just be older
-//! than the commit.
+//! The claim passes when a majority of the voters report the flush themselves. A report without the flush might just be
+//! old, so it counts against the claim only if it already shows the commit.
 
 use std::collections::VecDeque;
 
@@ -15,8 +14,8 @@ use wiber_protocol::{
 
 use super::{Outcome, has_entry, violation};
 
-/// The maximum number of commits, as reported by leaders, that still wait to be verified. Beyond it, the oldest is
-/// dropped and counts as neither passed nor failed.
+/// How many commits that leaders have reported can wait to be verified. With more, the oldest is dropped, and counts as
+/// neither passed nor failed.
 const MAX_OPEN_CLAIMS: usize = 64;
 
 #[derive(Default)]
@@ -47,7 +46,7 @@ enum FlushState {
     Unknown,
     /// The voter itself has reported that the entry is flushed.
     Flushed,
-    /// When the entry was committed, the voter had not yet both confirmed and flushed it.
+    /// The entry was committed before this voter had both flushed and confirmed it.
     Late,
 }
 
@@ -95,8 +94,8 @@ impl CommitClaims {
 }
 
 impl CommitClaim {
-    /// If the node is the leader and has committed an entry of its own term since the report `before`, returns that
-    /// commit for verification. A majority of the voters in `status.members` must then confirm it.
+    /// Returns the commit to verify, if this node is the leader and has committed an entry of its own term since the
+    /// report `before`. A majority of the voters in `status.members` must confirm that commit.
     fn from_reports(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;
         let index = audit.commit_index;

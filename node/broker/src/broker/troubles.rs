@@ -24,8 +24,8 @@ use crate::{
 
 /// The shortest and the longest pause between two checks of all groups. An idle node uses the longest pause.
 const PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// After each check of all groups, the task pauses for the check's duration times this factor, clamped to
-/// `PAUSE_RANGE`. This limits the task's CPU use.
+/// After checking all groups, the task pauses this many times as long as the check took, within `PAUSE_RANGE`. This
+/// limits its CPU use.
 const PAUSE_FACTOR: u32 = 100;
 /// In one round, the leader reads at most `MAX_READS_PER_ROUND` records to learn their publish times, and stops after
 /// `READ_TIME_BUDGET`.
@@ -50,8 +50,7 @@ fn earlier_losses(replica: &Replica) -> Losses {
     losses.collect()
 }
 
-/// Collects a `Sample` of one group's current state. Returns `None` if the group has had no work since the node
-/// started.
+/// Collects a `Sample` of one group's current state. Returns `None` if the group has been idle since the node started.
 fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
     let (mut facts, mut pending) = (
         GroupSample {
@@ -198,9 +197,8 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // Report only jobs that are lost after this node's start. `earlier` counts the older losses. It is `None` if
-        // the node started without groups. In that case count now, because catching up may have loaded the cluster's
-        // whole history.
+        // Report only jobs that are lost after this node's start, so pass in the number of older losses. If the node
+        // started without groups, count those now: catching up may have loaded the cluster's whole history.
         let mut watch = TroubleDetector::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.watch_applied(), 0);
         loop {

@@ -95,8 +95,8 @@ fn describe_entries(entries: &Range<u64>) -> String {
 /// Why a range of damaged log entries could not be repaired.
 struct Unrepaired {
     reason: String,
-    /// Whether the damage stops this leader from committing anything, although the other nodes could elect a new leader
-    /// without it. If so, this node keeps trying to hand leadership over.
+    /// Whether the damage blocks all commits while this node leads, and the other nodes could elect a leader without
+    /// its vote. If so, this node keeps trying to hand leadership over.
     blocks_cluster: bool,
 }
 
@@ -210,11 +210,11 @@ async fn repair_gap(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(
     }
 }
 
-/// Returns whether this leader's damaged log blocks all commits, although the other voters could elect a leader that is
-/// not blocked. That is the case if the unreadable entries in `gap` are uncommitted, and a majority of the voters lacks
-/// them.
+/// Returns whether this leader's damaged log blocks all commits, and another leader would not be blocked. That is so if
+/// the unreadable entries in `gap` are uncommitted, and a majority of the voters lacks them.
 ///
-/// `silent` names the members that did not answer the request for these entries. All others are assumed to lack them.
+/// `silent` names the members that did not answer the request for these entries. Those that answered are assumed to
+/// lack them.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

@@ -1,9 +1,9 @@
-//! Serves job results to programs that use older libraries. These look in the topic `results.<queue>`, with the job's
-//! id as the key. A result in that form is called *released*.
+//! Serves job results to older client libraries, which look in the topic `results.<queue>`, with the job's id as the
+//! key. A result in that form is called *released*.
 //!
-//! If an older library has published the job, its result really is in that topic. A job from `ENQUEUE` stores its
-//! result elsewhere, in a record called a note, so that the topic does not gain a key for every job. When a client
-//! reads or subscribes to such a job's id, the node builds the expected record from the note.
+//! The result is really in that topic only if an older library published the job. A job from `ENQUEUE` stores its
+//! result in a hidden topic, so that `results.<queue>` does not gain a key for every job. When a client asks for such a
+//! result, the node builds the expected record on the fly.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -91,8 +91,8 @@ impl Replica {
         }
     }
 
-    /// Answers a read of the key `id` in the topic `results.<queue>` when that topic has no record of the job's result.
-    /// Builds a synthetic record from the job. The record's offset is the topic's next offset.
+    /// Builds a stand-in record from the job `id`, for a read of `results.<queue>` that finds no record of the job's
+    /// result. The stand-in gets the topic's next offset.
     pub(crate) async fn result_as_record(
         &self,
         topic: &str,
@@ -140,16 +140,16 @@ impl Replica {
     }
 }
 
-/// Delivers a job's result to a subscription that follows the job's id as a key of `results.<queue>`. The result is
-/// stored elsewhere, so the feed builds a record from it.
+/// Serves a subscription to the key `id` in `results.<queue>`. The job's result is stored elsewhere, so the feed builds
+/// a record from it.
 pub(crate) struct ResultFeed {
     replica: Arc<Replica>,
     queue: String,
     id: String,
     listener: Listener,
     signal: Option<WakeupHash>,
-    /// The serial number of a job whose result must not be sent. Either the feed has already sent that result, or the
-    /// result is older than a subscription that wants only new records.
+    /// The serial number of a job whose result the feed must skip. The result was either sent already, or stored before
+    /// the start of a subscription that wants only new records.
     passed: Option<u64>,
 }
 

@@ -1,12 +1,13 @@
 //! Removes the group members that have no working connection, so that their records are delivered to other members.
 //!
 //! - The leader removes the members of a node that is lost or lags too far.
-//! - On a full disk, only the workers of queues can acknowledge records, and only while the disk reserve has room. Any
-//!   other member or pull would time out and waste its records' attempts. So the leader removes it just before its
-//!   deadline, and does not count the attempts. Before log format 4, the leader instead removes a member after its
-//!   first timeout, so that the member uses up no further attempts.
 //! - Each node removes the members that are left over from before its restart.
 //! - A node that lags too far ends its memberships, so that the clients join at another node.
+//!
+//! On a full disk, the leader also removes members and pulls that cannot acknowledge, because their timeouts would
+//! waste attempts. (Only the workers of queues can still acknowledge, while reserved disk space is left.) The removal
+//! comes just before the deadline, and no attempt is counted. Before log format 4, it comes after a member's first
+//! timeout.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,8 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a node that serves group members checks that it keeps up with the leader.
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// On a full disk, workers may be unable to answer, and that should not cost their records an attempt. So the leader
-/// removes a group member or a pull this many milliseconds before its records time out.
+/// On a full disk, the leader removes a group member or a pull this many milliseconds before its records time out.
+/// Workers may be unable to answer then, and a timeout would unfairly use up an attempt.
 const EARLY_REMOVAL_MS: u64 = 250;
 
 /// Returns the timeout for a silent or lagging node. After this time, the leader removes the group members that are
@@ -62,7 +63,7 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         }
         let began = Instant::now();
         remove_holders_on_full_disk(&replica);
-        // Every delivery to a lost member uses up an attempt, because we cannot tell which records the member has
+        // Count an attempt for every record assigned to a lost member, because we cannot tell which of them it
         // received.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {
@@ -116,9 +117,9 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut WatchedNodes) -> Vec
         .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    // Declare other nodes lost only if a majority has recently confirmed this leader. To a frozen or isolated leader,
-    // all other nodes look lost. It would append entries that remove those nodes' group members, and the next leader
-    // could inherit and commit these entries.
+    // Declare other nodes lost only if a majority has recently confirmed this leader. A frozen or isolated leader would
+    // see all nodes as lost, and append entries that remove their group members. The next leader could commit those
+    // entries.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));

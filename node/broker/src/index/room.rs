@@ -6,8 +6,8 @@
 //! The reservation is larger than the current state needs, because the state can still grow on a full disk: the log
 //! keeps accepting records into its own reserved space.
 //!
-//! After a restart, the old temporary file is deleted and not reused. After a power failure during a rename, its name
-//! can still refer to the current snapshot, so writing to it would destroy that snapshot.
+//! A restart deletes the old temporary file instead of reusing it. If the power failed during a rename, that file can
+//! also be the current snapshot, and writing to it would destroy the snapshot.
 
 use std::{io, sync::atomic::Ordering::Relaxed};
 
@@ -22,11 +22,11 @@ use super::{Index, SnapshotOnDisk};
 /// full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
 const MAX_QUEUED_INDEX_WRITES: usize = 4;
 
-/// If the disk is full and the unsaved index segments in memory exceed this size in bytes, the node stops applying log
-/// entries.
+/// On a full disk, the node stops applying log entries once its unsaved index segments take more bytes of memory than
+/// this.
 ///
-/// A node that starts with a full disk can thus index about 10 GiB of log, or 600 MiB if the records are tiny. If its
-/// log is longer, the node cannot answer reads.
+/// That is enough to index about 10 GiB of log, or 600 MiB if the records are tiny. A node that starts with a full disk
+/// and a longer log cannot answer reads.
 const MAX_UNSAVED_BYTES: usize = 512 << 20;
 
 impl Index {
@@ -69,8 +69,8 @@ impl Index {
     /// Returns how much of the log's reserved disk space would be needed if snapshots grew to `size_bytes`, as `(bytes
     /// for the next snapshot, additional bytes for later snapshots)`.
     ///
-    /// Later snapshots need more, because each is written before its predecessor is deleted. The disk must then hold
-    /// two snapshots of the new size.
+    /// Later snapshots need more, because the disk briefly holds two of the new size: the old one is deleted only after
+    /// the new one is written.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);

@@ -38,9 +38,9 @@ impl Replica {
         found
     }
 
-    /// Calls `is_it` on the topics whose names begin with `prefix` and sort after `after`, until it returns `true`.
-    /// Returns whether that happened. Releases the state's lock after every [`NAMES_PER_LOCK`] topics, so that a search
-    /// among millions of topics does not delay commits.
+    /// Returns whether `is_it` is true for any topic whose name begins with `prefix` and sorts after `after`. Stops at
+    /// the first match. Releases the state's lock after every [`NAMES_PER_LOCK`] topics, so that a long search does not
+    /// delay commits.
     pub(super) async fn find_topic(
         &self,
         prefix: &str,

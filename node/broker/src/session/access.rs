@@ -1,10 +1,11 @@
 //! The checks that run at the start of the session's methods: whether the user has the right, and whether this node is
 //! *current* (caught up with the leader).
 //!
-//! If a user is limited to some subjects of a stream, the rights check needs the stream's definition. For a read, the
-//! local definition is enough, because a node that has a stream's records also has its definition. Before a change, the
-//! node first confirms that it is current. That costs one read index request per second, so it is skipped for users who
-//! cannot be limited to some subjects.
+//! For a user who is limited to some subjects of a stream, the rights check needs the stream's definition:
+//!
+//! - A read uses the local definition, because a node that has a stream's records also has its definition.
+//! - Before a change, the node confirms that it is current. That costs one request to the leader per second, so it is
+//!   skipped for users who cannot have such a limit.
 
 use std::{sync::Arc, time::Duration};
 

@@ -91,8 +91,8 @@ impl Membership {
         }
     }
 
-    /// Nacks the record at `offset`, which releases it to the group. Returns `false` if the member does not hold that
-    /// record.
+    /// Returns the record at `offset` to the group, unacknowledged. The result is `false` if the member does not hold
+    /// that record.
     pub async fn nack(&mut self, offset: u64) -> bool {
         match &mut self.0 {
             MembershipKind::Member(membership) => membership.nack(offset),
@@ -219,9 +219,8 @@ impl Session {
     /// `None` means that nothing was submitted; `pull` then submits the request itself, and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.authorize_group_request(key, false).await.ok()?;
-        // Do not begin the pull while this node's group members have uncommitted changes. Such a change can release a
-        // job, which must then be delivered first. If the pull were committed before the change, it would receive later
-        // jobs instead.
+        // Wait until the changes of this node's group members are committed. Such a change can return a job to the
+        // queue, and a pull that overtook the change would receive later jobs before that one.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
@@ -251,8 +250,8 @@ impl Session {
         Ok(jobs)
     }
 
-    /// Joins a group. If `joining` has a start position, first creates the group, or updates the timeouts of the
-    /// existing group.
+    /// Joins a group. If `joining` has a start position, first creates the group if it is missing, or updates its
+    /// timeouts if it exists.
     pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupRefusal> {
         let (key, own) = (joining.key.clone(), &self.memory.own_writes);
         let replica = self.authorize_group_request(&key, false).await?;

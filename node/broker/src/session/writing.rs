@@ -113,8 +113,7 @@ impl Message {
         self.id.as_deref()
     }
 
-    /// Returns the log format that is required to put this message into an atomic batch: 4 for a delayed message, and
-    /// `None` for any other.
+    /// Returns the log format that this message needs in an atomic batch: 4 if it is delayed, otherwise `None`.
     pub fn format_in_batch(&self) -> Option<u32> {
         self.options.delay.map(|_| 4)
     }

@@ -39,8 +39,8 @@ impl ShowOptions {
             print_json(&job)
         } else {
             if job.state == JobStatus::Waiting {
-                // Why a job does not start is reported only by a separate request, `outline`. The cluster rejects that
-                // request if the user is allowed to see only their own jobs.
+                // A separate request, `outline`, tells why the job has not started. The cluster rejects it for users
+                // who can see only their own jobs.
                 match client
                     .job(&self.queue.name, &self.id)
                     .with_serial(job.serial)

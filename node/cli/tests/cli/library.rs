@@ -34,7 +34,7 @@ pub(crate) fn kill_leader<T>(cluster: &mut Cluster, work: &[JoinHandle<T>]) {
     cluster.start_node(leader);
 }
 
-/// Rations the steps of a workload, so that each leader is killed while the workload is still running.
+/// Holds a workload back, so that it is still running each time a leader is killed.
 #[derive(Clone)]
 pub(crate) struct Throttle(Arc<Semaphore>);
 

@@ -138,8 +138,8 @@ impl Faults {
                     host.clock.reset_to_true_time();
                     host.clock.jump(by_us);
                 }
-                // Wait, because cluster time takes some seconds to follow the wall clocks. Then correct the wall
-                // clocks. Cluster time must then return to the true time.
+                // Give cluster time some seconds to follow the wrong wall clocks. Then correct them. Cluster time must
+                // return to the true time.
                 self.sleep_for_fault_duration(12_000).await;
                 for host in self.cluster.hosts.iter() {
                     host.clock.reset_to_true_time();

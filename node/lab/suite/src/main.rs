@@ -79,7 +79,8 @@ struct SuiteOptions {
     /// Another wiber-node, as a further column of the rows `jobs`, `jetstream` and `applications`
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
-    /// In the rows `jobs` and `conversations`, only the loads with this in their names, for example to profile one
+    /// In the rows `jobs` and `conversations`, run only the loads whose names contain this text, for example to profile
+    /// one
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
 }

@@ -25,7 +25,7 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Returns false if the node is running but is not a member or is out of service.
+    /// Returns false for a running node that is out of service or is not a member.
     pub fn takes_part(self) -> bool {
         !matches!(self, Self::OutOfService | Self::NotMember)
     }

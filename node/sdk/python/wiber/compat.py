@@ -25,7 +25,7 @@ _poll_semaphores: WeakKeyDictionary[Cluster, asyncio.Semaphore] = WeakKeyDiction
 
 
 def published(first: bytes, messages: Sequence[Message], ids: Sequence[str] = ()) -> Request | None:
-    """Builds a request of the command `first`, followed by a `PUBLISH` for each message.
+    """Builds a request: the command `first`, then one `PUBLISH` per message.
 
     Returns `None` if a message has job options that need log format 5.
     """
@@ -63,8 +63,8 @@ class Finish:
         return published(line(verb, self._job.topic, GROUP, receipt=receipt), messages)
 
     def drops_result(self, error: Exception) -> bool:
-        """Gives up on storing the result if it could be why the cluster refused the request with `error`. Returns
-        whether it gave up.
+        """Drops the result if it may have caused `error`, the cluster's refusal of the request. Returns whether it
+        did drop the result.
         """
         if not (self._result and isinstance(error, Refused)):
             return False
@@ -102,8 +102,8 @@ async def look(cluster: Cluster, job: JobRef) -> JobFields:
 
 
 async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields | None:
-    """Polls until the job has ended, and returns its details. Returns `None` if the cluster switches to log format
-    5.
+    """Polls until the job has ended, and returns its details. Returns `None` if the cluster upgrades to log format
+    5 in the meantime.
     """
     began, turns = threads.now(), _poll_semaphores.setdefault(cluster, asyncio.Semaphore(4))
     known = "no node has answered yet"

@@ -104,12 +104,16 @@ class Queue(Steering):
 
     @property
     def _queue_identity(self) -> object:
-        """Returns a value that is equal for all objects of the same queue in the same cluster."""
+        """Returns a value that identifies the queue and its cluster. Two objects for the same queue return equal
+        values.
+        """
         return self.name, self._client and frozenset(self._client._addresses)
 
     @on_loop
     async def adeclare(self) -> None:
-        """Creates the queue now, or applies all of the given settings, even where an operator has changed them."""
+        """Creates the queue now. If it exists, applies all of the given settings, overwriting an operator's
+        changes.
+        """
         declarations, declaration = self.client._cluster.declarations, by(self._declaration, "declare")
         declarations.forget(declaration)
         await declarations.ensure(declaration)
@@ -168,8 +172,8 @@ class Queue(Steering):
     def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
         messages, handles = list(map(copy.copy, messages)), []
         for message in messages:
-            # Use a random id, because an id from `new_id` could expire before the step commits and stores this message.
-            # Those ids are numbered, and once the cluster has forgotten one, it refuses all lower numbers.
+            # Use a random id. The ids from `new_id` are numbered, and the cluster refuses a number once it has
+            # forgotten a higher one. That could happen before the step commits and stores this message.
             message.id = message.id or os.urandom(12).hex()
             handles.append(handle := self._unstored_handle(message, message.id, span))
             handle._step, handle._is_in_outbox = step, False

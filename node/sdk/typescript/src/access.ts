@@ -53,7 +53,10 @@ export class Access {
     this.#passwordFile = file;
   }
 
-  /** Connects with the current CA. The current password stays in use until a node refuses it. */
+  /**
+   * Connects to a node. Rereads the CA file each time, but the password file only after the node refuses the
+   * password.
+   */
   async open(address: string): Promise<Connection> {
     const credentials = this.#credentials;
     const { login } = credentials;

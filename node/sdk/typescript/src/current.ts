@@ -14,8 +14,8 @@ export const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
  * Returns whether the current code is a callback from a socket, a timer or a step, rather than the handler's own
  * code. Call it only for code outside the job's running steps.
  *
- * The handler's own code always resumes from a promise. So either Node's current async resource is a promise, or
- * Node does not track it. In that case the async id is 0, or 1 in the main script.
+ * The handler's own code always resumes from a promise. Node reports that promise as the current async resource. If
+ * Node does not track promises, it reports the async id 0 instead (1 in the main script).
  */
 export function isCallback(): boolean {
   if (current.getStore()) return true;

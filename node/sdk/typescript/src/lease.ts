@@ -65,8 +65,8 @@ export interface WorkerContext {
   maxMessageBytes: number;
   permits: Semaphore;
   /**
-   * Stops counting a handler that cannot be stopped as running, so that the next job can start. Calls `giveUp` when
-   * the worker ends.
+   * Frees the concurrency slot of a handler that cannot be stopped, so that the next job can start. Calls `giveUp`
+   * when the worker ends.
    */
   replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
@@ -89,8 +89,8 @@ export class Lease implements Run {
   /**
    * Whether a redelivery of the job renews this lease instead of starting a new run.
    *
-   * Becomes false just before the worker reports a failure or anything else that does not finish the job. The
-   * cluster can then redeliver the job at once, and that delivery must start a new run.
+   * Becomes false just before the worker hands the job back unfinished, for example after a failure. The cluster
+   * can then redeliver the job at once, and that must start a new run.
    */
   acceptsRedelivery = true;
   readonly ended = new Latch();
@@ -178,10 +178,10 @@ export class Lease implements Run {
   }
 
   /**
-   * Called when the run has ended because the job must wait, for example for its child jobs. If the handler is
-   * still running after `STOP_MS`, the worker abandons it to make room for another job.
+   * Ends the run because the job must wait, for example for its child jobs. If the handler is still running after
+   * `STOP_MS`, the worker abandons it to make room for another job.
    *
-   * Exception: a handler is left running if it is only cleaning up before a postponed sleep.
+   * Exception: the handler keeps running if the job's sleep was postponed so that the handler can clean up.
    */
   leave(reason: Error): void {
     this.acceptsRedelivery = false;
@@ -210,8 +210,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Starts the handler. If the job took long to arrive or to get its turn, the cluster could have given it to
-   * another worker. In that case, first extends the job's deadline, to confirm that this worker still has it.
+   * Starts the handler. If the job was delivered a while ago, first extends its deadline, to confirm that the
+   * cluster has not given it to another worker.
    */
   async #begin(known: Moment): Promise<void> {
     let [confirmed, patienceMs] = [known, STALL_MS];
@@ -219,8 +219,8 @@ export class Lease implements Run {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.context.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.context.stopping });
-        // This confirmation can itself be outdated if the process froze before reading it, so the loop checks its age
-        // too. Double the allowed age each time, so that a slow cluster cannot delay the start forever.
+        // The process could have frozen while it waited for this reply, so the loop checks the reply's age too. Double
+        // the allowed age each time, so that a slow cluster cannot delay the start forever.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
@@ -278,8 +278,8 @@ export class Lease implements Run {
   /**
    * Returns the error to report for an attempt that was stopped for `reason`.
    *
-   * A timeout (`maxRunMs`) fails the attempt. Any other reason just returns the job to the queue. Exception: after
-   * a timeout or a shutdown, if a step could not be stored, that step's error is reported instead.
+   * After a timeout (`maxRunMs`) or a shutdown, that is the error of any step that could not be stored. Otherwise,
+   * a timeout fails the attempt, and the other reasons just return the job to the queue.
    */
   #errorToReport(reason: Error): Error {
     const [unstored] = this.#steps?.store.unstored.values() ?? [];
@@ -323,10 +323,10 @@ export class Lease implements Run {
   }
 
   /**
-   * Abandons a handler that ignores `job.signal`, and normally gives up its job too.
+   * Abandons a handler that ignores `job.signal`, and gives up its job.
    *
-   * Exception: the worker keeps the job if giving it up would let another job with the same key or unique name run
-   * alongside the handler. The handler then merely stops counting towards the worker's concurrency.
+   * Exception: the worker keeps the job if that stops another job with the same key or unique name from running at
+   * the same time. The handler then merely stops counting towards the worker's concurrency.
    */
   async #abandon(): Promise<void> {
     const { cluster, stopping } = this.context;
@@ -363,8 +363,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Keeps extending the job's deadline at regular intervals. It is called only once the job has lasted `pauseMs`,
-   * so most jobs end without any extension.
+   * Keeps extending the job's deadline at regular intervals. Most jobs end before this is called, which happens
+   * after `pauseMs`.
    */
   async #extend(pauseMs: number): Promise<void> {
     let [waitedMs, timeoutMs, expired] = [0, this.delivery.ack_timeout_ms, ""];
@@ -475,8 +475,7 @@ export class Lease implements Run {
     try {
       await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
     } catch (refusal) {
-      // An older node refuses the option `join`, which names the job's wait for its children. Send `FAIL` again without
-      // it.
+      // An older node refuses the option `join`, so send `FAIL` again without it.
       if (!(join && codeOf(refusal) === "usage")) throw refusal;
       await this.#answer(line(["FAIL", topic], options), asking);
     }

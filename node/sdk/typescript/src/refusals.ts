@@ -27,8 +27,8 @@ export function affectsAllJobs(error: unknown): boolean {
 /**
  * Returns whether retrying the request cannot succeed.
  *
- * This includes `OutcomeUnknown`. A request that finishes a job or stores a step is safe to repeat, so it ends in
- * that error only once the cluster has forgotten one of its message ids.
+ * That includes `OutcomeUnknown`. These requests are safe to repeat, so they get that error only once the cluster
+ * has forgotten one of their message ids.
  */
 export function isPermanentFailure(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
@@ -59,7 +59,7 @@ function refusedPartIndex(parts: Part[], { code, message: text }: Refused): numb
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
   // Find the messages that could have caused the refusal. An `id_conflict` error names the message's id. For other
-  // errors, only messages that are not jobs qualify, because the cluster skips a duplicate job instead of refusing it.
+  // errors, rule out jobs, because the cluster skips a duplicate job instead of refusing it.
   const canBeMeant = ({ id, message }: Part) =>
     id && (code === "id_conflict" ? text.startsWith(`id_conflict ${id}: `) : !message.declaration);
   return parts.filter(canBeMeant).length === 1 ? parts.findIndex(canBeMeant) : undefined;

@@ -1,8 +1,7 @@
 //! Applies the records that restore topics from a backup (`crate::restores`).
 //!
 //! A restore has two stages. First, the topics get back their records and the state of their jobs. Then a single log
-//! entry adds the consumer groups. If a record expires between the stages, the groups treat it like any other deleted
-//! record.
+//! entry adds the consumer groups. To the groups, a record that expired between the stages is simply a deleted record.
 
 mod contents;
 
@@ -224,8 +223,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing the topic `name` would lose data. An empty queue is not data, and neither are
-    /// schedules that workers declared, because the workers recreate both.
+    /// Returns whether replacing the topic `name` would lose data. An empty queue does not count, nor do schedules that
+    /// workers declared: the workers recreate both.
     fn has_data_to_lose(&self, name: &Arc<str>, stamp: Option<TopicVersion>) -> bool {
         let has_cards = |number| {
             self.jobs
@@ -265,8 +264,8 @@ impl State {
                 .map(|name| self.record_count(name))
                 .sum(),
         };
-        // Allow only one restore to begin per log entry. A restore derives ids from the entry's index (for the restored
-        // waits for child jobs), so two restores would use the same ids.
+        // Allow only one restore to begin per log entry. Restored joins (parent jobs waiting for children) get their
+        // ids from the entry's index, so two restores would use the same ids.
         require(
             self.restores
                 .open

@@ -1,5 +1,5 @@
-//! Remembers message ids for streams that detect duplicates for longer than the cluster does. These *long ids* are
-//! stored apart from the cluster's dedup window, so that the ids of other topics cannot evict them.
+//! Remembers the message ids of streams whose duplicate window is longer than the cluster's. These ids are stored
+//! separately, so that the ids of other topics cannot evict them.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,11 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The most message ids that are kept for streams with a long duplicate window, over all streams. Beyond this limit,
-/// the oldest id is forgotten.
+/// Maximum number of message ids that are kept for all streams with a long duplicate window together. Beyond this
+/// limit, the oldest id is forgotten.
 const MAX_IDS: usize = 2_000_000;
 
-/// The replicated clock when a message was stored, and the hash of its id.
+/// `(time when a message was stored, hash of its id)`. The time is on the replicated clock.
 pub(crate) type LongId = (u64, Key);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -202,8 +202,8 @@ fn a_dead_letter_stands_in_for_its_original_with_every_field() {
     assert!(conn.line().starts_with("OK "));
     check_pipeline(conn, "t", &[("GROUP # g --set --start", "OK")]);
     let mut deliveries = Vec::new();
-    // Reject the job and requeue it from the dead letters, three times. So the second and third dead letters are made
-    // from a job that has been dead before. All three deliveries must be equal, except for the receipt.
+    // Reject the job and requeue it from the dead letters, three times. This must not change the job: all three
+    // deliveries must be equal, except for the receipt.
     for _ in 0..3 {
         let job = check_pipeline(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
         check_pipeline(

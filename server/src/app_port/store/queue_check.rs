@@ -4,8 +4,8 @@
 use tokio::sync::{mpsc, oneshot};
 use wiber_client::{Client, ReadError};
 
-/// Maximum number of topics that are checked in one request. As many checks can be queued, and further callers wait for
-/// room.
+/// Maximum number of topics that are checked in one request. It is also the capacity of the queue of checks. When that
+/// is full, callers wait.
 const MAX_BATCH_TOPICS: usize = 512;
 
 type Question = (String, oneshot::Sender<Result<bool, ReadError>>);

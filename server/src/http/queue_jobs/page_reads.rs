@@ -199,8 +199,7 @@ impl JobLookup {
                 (job.key, job.text) = (found.key, found.text.map(preview));
             }
         }
-        // If the parent job has recorded a final state for the child, show that state, even if the child was retried
-        // later.
+        // Show the final state that the parent job recorded for this child, even if the child was retried later.
         if child.state.has_ended() || job.serial.is_none() {
             job.state = child.state;
         }
@@ -321,8 +320,8 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
-        // The child jobs of each state were read as a separate page, and `next` is where the earliest of these pages
-        // ends. Drop the children from position `next` on, because the list can have gaps there.
+        // Each job state was read as its own page. From `next` on, at least one of these pages has run out, so child
+        // jobs could be missing. Cut the list there.
         found.retain(|child| next.is_none_or(|next| child.position < next));
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);

@@ -143,9 +143,9 @@ impl DeadLetterRequest<'_> {
                 let is_last = parked.len() < LETTERS_PER_STEP;
                 self.commit(parked).await?;
                 if is_last {
-                    // A NATS consumer can give up on a message without writing a dead letter. Redriving or dropping
-                    // those messages needs log format 4. Skip them in an older format, so that this request does not
-                    // switch the log's format.
+                    // Also process the messages that a NATS consumer gave up on without writing a dead letter. That
+                    // needs log format 4. In an older format, skip them, so that this request does not trigger a format
+                    // upgrade.
                     if self.replica.log_format.current() >= 4 {
                         self.process_given_up(None).await?;
                     }

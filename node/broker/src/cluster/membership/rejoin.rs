@@ -19,8 +19,8 @@ const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// node contacts a removed leader, so without this request it would never learn of its removal or of the newer term.
 const MEMBERSHIP_CHECK_AFTER: Duration = Duration::from_secs(5);
 
-/// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns
-/// an error.
+/// Asks to join the cluster whenever this node is not a voter, or does not hear from a leader. Runs until the engine
+/// stops, and then returns an error.
 pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow::Result<Infallible> {
     let state = replica.raft.watch();
     let mut leadership = replica.raft.watch_leadership();

@@ -18,8 +18,8 @@ use wiber_storage::UNFLUSHED_BYTES;
 
 /// The new entries of one append are limited to `1 / RESERVE_DIVISOR` of the remaining reserved disk space.
 const RESERVE_DIVISOR: u64 = 4;
-/// An append up to this size is accepted even if no reserved space is left, for example after the log was truncated. An
-/// append this small usually fits into the file's last block. Otherwise the log's writer waits for free space.
+/// An append up to this size is accepted even if no reserved space is left, for example after the log was truncated. It
+/// usually fits into the file's last block. If it does not, the log's writer waits for free space.
 const SMALL_APPEND_BYTES: u64 = 256;
 /// Uncommitted records from earlier terms are accepted only while this much reserved space is left.
 const MIN_SPARE_BYTES: u64 = 2 * UNFLUSHED_BYTES;

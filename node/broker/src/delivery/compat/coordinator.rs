@@ -112,8 +112,8 @@ struct Member {
 }
 
 impl Member {
-    /// Returns how many more records can be assigned to the member now. `released` of the records that it holds are
-    /// treated as already acknowledged.
+    /// Returns how many more records can be assigned to the member now. `released` is how many of its records to treat
+    /// as already acknowledged.
     fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
         (self.max_in_flight + released)
@@ -143,7 +143,7 @@ pub(crate) struct Coordinator {
     /// The member that received a record last. The member after it has the next turn.
     last_served: MemberId,
     no_dead_letters_before: Duration,
-    /// A lower bound for how long this node had been the leader when the coordinator started.
+    /// When the coordinator started, this node had already been the leader for at least this long.
     led_before_start: Duration,
     /// The time by which all deliveries made by earlier leaders have timed out.
     earlier_leaders_expire_at: Duration,
@@ -265,8 +265,8 @@ impl Coordinator {
             self.failed
                 .insert(offset, (pending_ack.member, DeliveryFailure::Timeout));
         }
-        // Remove the failures of records whose delivery count is back at 0. That happens when a record is acknowledged,
-        // or when the group is moved to another offset.
+        // Forget the failed deliveries of records that were acknowledged, or that were reset by moving the group to
+        // another offset. Their delivery count is back at 0.
         self.failed.retain(|offset, _| view.group.deliveries(*offset) > 0);
         self.history.unsent.remove_outdated(view.group);
     }
@@ -293,21 +293,19 @@ impl Coordinator {
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {
-            // For each member, count the records whose acknowledgement is submitted but not committed. This plan
-            // assumes that the member no longer holds them.
+            // Count each member's acknowledgements that are submitted but not committed. This plan assumes that they
+            // succeed, and reuses the capacity that they free.
             //
-            // Later plans must not assume that, because the leader can still refuse the acknowledgement. So reset
-            // `is_acking`.
+            // Reset `is_acking`, so that later plans do not assume this too: the leader can still refuse them.
             if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
         let plan = self.plan_with_capacities(now, view, self.capacities(&is_ready, &acking));
-        // Do not give a record's last attempt to a member whose acknowledgements are not committed yet. That member
-        // might leave as soon as they are confirmed, and the record would become a dead letter without having been
-        // processed.
+        // Never use a record's last attempt on a member that has uncommitted acknowledgements. The member might leave
+        // once they are confirmed, and the record would become a dead letter without being processed.
         //
-        // If the plan does that, plan again without the capacity that these acknowledgements will free.
+        // If this plan would, make a new one that treats those acknowledged records as still held.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };
@@ -382,8 +380,8 @@ impl Coordinator {
         (next < end).then(|| (next, end - 1))
     }
 
-    /// Returns the ready members with their free capacity, starting with the member whose turn is next. `released` maps
-    /// a member to the number of its held records to treat as already acknowledged.
+    /// Returns the ready members with their free capacity, starting with the member whose turn is next. `released`
+    /// says, for each member, how many of its records to treat as already acknowledged.
     fn capacities(
         &self,
         is_ready: impl Fn(MemberId) -> bool,

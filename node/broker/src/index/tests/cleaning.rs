@@ -198,9 +198,8 @@ impl CleaningFixture {
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
         assert!(state.is_readable());
-        // Pass both states through a snapshot before comparing them, to remove a harmless difference. A running node
-        // remembers for a while where log cleaning had copied records that have since been deleted. A restarted node
-        // does not.
+        // Restore both states from a snapshot before comparing them. This removes a harmless difference: a running node
+        // briefly remembers the locations of some deleted records, and a restarted node does not.
         let content = |state: &State| {
             State::restore(LIMITS, state.snapshot(), [])
                 .unwrap()

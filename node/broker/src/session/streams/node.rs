@@ -78,7 +78,8 @@ impl NatsNode {
         (replica.own_id(), replica.other_members())
     }
 
-    /// Waits until the other members differ from `known`. Returns `None` when the node stops.
+    /// Waits until the list of the other members differs from `known`, and returns the new list. Returns `None` when
+    /// the node stops.
     pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
         self.broker.await_replica().await.await_other_members(known).await
     }
@@ -116,8 +117,8 @@ impl NatsNode {
         })
     }
 
-    /// Stores `message` in the stream that captures the subject `to`. The message is a reply, a delivery or a
-    /// republished message. Checks no rights, because they were checked when a session chose the subject.
+    /// Stores a reply, a delivery or a republished message in the stream that captures the subject `to`. The rights
+    /// were already checked when the client chose that subject.
     pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
         publisher.store_own_message(to, message);
     }

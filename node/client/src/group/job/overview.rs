@@ -9,7 +9,7 @@ use wiber_protocol::{
 use crate::{Client, WorkError};
 
 impl Client {
-    /// Returns the workers with their running jobs: all of them, or those of one `queue`, or those with one `name`.
+    /// Returns the workers with their running jobs. `queue` and `name`, if given, filter the workers.
     pub async fn workers(&self, queue: Option<&str>, name: Option<&str>) -> Result<WorkerList, WorkError> {
         let request = JobRequest::Workers {
             queue: queue.map(str::to_owned),

@@ -187,9 +187,8 @@ impl AwaitedResult {
         Ok((None, next_offset))
     }
 
-    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record contains either
-    /// the result or the reason why there is none. The headers with the job's offset and group are compared only if
-    /// present, because a worker need not set them.
+    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. Compares the job's offset
+    /// and group only if the record's headers have them, because a worker need not set them.
     async fn belongs_to_job(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
         let is_deletion = result.ends_key && !result.headers.contains_key(HEADER_RESULT_ERROR);

@@ -10,11 +10,12 @@ use crate::{
     wire::Wire,
 };
 
-/// A restart that is not reported yet. The application receives it as soon as a node has sent the new position.
+/// A restart of the subscription that the application has not been told about. It is told as soon as a node has sent
+/// the new position.
 pub(crate) struct PendingRestart {
     restart: Restart,
-    /// The subscription's position in the previous cluster. If the new node offers a later start, the subscription
-    /// resumes here instead, because a restored cluster can still have the unread records in between.
+    /// The subscription's position in the previous cluster. A restored cluster can still have the unread records from
+    /// there on. So the subscription resumes here if the new node offers a later start.
     earlier: Option<Position>,
 }
 
@@ -51,8 +52,8 @@ impl SubscriptionTask {
         self.pending_restart = Some(PendingRestart { restart, earlier });
     }
 
-    /// Accepts the start position that a node reports. If the subscription has had to start anew, tells the program so
-    /// before any record is delivered.
+    /// Accepts the start position that a node reports. If the subscription has restarted, tells the application before
+    /// delivering any record.
     pub(super) async fn accept_node_start(&mut self, node: Position) -> Result<(), Disconnect> {
         self.position.accept_start(node)?;
         let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {
@@ -66,8 +67,8 @@ impl SubscriptionTask {
         earlier.map_or(Ok(()), |_| Err(Disconnect::Moved))
     }
 
-    /// Delivers all records that were held back for sorting. Then tells the program that the subscription starts anew,
-    /// why (`restart`), and at which position.
+    /// Delivers all records that were held back for sorting. Then tells the application that the subscription restarts,
+    /// with the reason and the new position.
     pub(super) async fn emit_restart(&mut self, restart: Restart) -> Result<(), Disconnect> {
         tracing::warn!(
             "the subscription to {} starts anew: {restart}",

@@ -1,9 +1,9 @@
 //! One person's devices mark a conversation as read through all nodes at once, while nodes are cut off in turn.
 //!
-//! The oracle checks the read marker in each answer against two bounds. The marker must be at least the highest marker
-//! that was confirmed before the request, and at most the highest marker requested.
+//! Each answer contains the person's read position. That position must be at least the highest one confirmed before the
+//! request, and at most the highest one requested.
 //!
-//! Two smaller runs test races: markers against deletions, and several removals of the same user against each other.
+//! Two smaller runs test races: marking as read during a deletion, and removing the same user several times at once.
 
 use std::{cell::Cell, time::Duration};
 

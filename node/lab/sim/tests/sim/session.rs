@@ -1,4 +1,5 @@
-//! Tests that call a session as a port would, in order to choose what happens between its steps.
+//! Tests that call a session directly, as a protocol handler would, so that they control what happens between its
+//! steps.
 
 use std::{sync::Arc, time::Duration};
 

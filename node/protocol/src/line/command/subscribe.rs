@@ -90,8 +90,8 @@ pub struct SubscribeCommand<'a> {
     /// If true, the subscription first delivers the newest record of each key. `start` must then be `New` to get every
     /// key, or `From` to resume an earlier subscription.
     pub table: bool,
-    /// For a subscription to a pattern that starts with `After`: whether to accept it even if retention has already
-    /// deleted some of the requested records.
+    /// Whether to subscribe even if retention has already deleted some of the requested records. Applies only when
+    /// subscribing to a pattern with `SubscribeStart::After`.
     pub kept: bool,
 }
 

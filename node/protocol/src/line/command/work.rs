@@ -96,8 +96,8 @@ pub enum WorkRequest {
         receipt: String,
         verdict: Verdict,
     },
-    /// Acknowledges the job of `receipt`, and announces that `count` `PUBLISH` commands follow. Their messages are
-    /// stored together with the acknowledgement.
+    /// Acknowledges the job with this `receipt`. `count` `PUBLISH` commands follow, whose messages are stored together
+    /// with the acknowledgement.
     Finish {
         receipt: String,
         count: usize,

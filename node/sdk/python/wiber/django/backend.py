@@ -91,8 +91,8 @@ class Backend(Entry, BaseTaskBackend):
         if not found or (self.queues and found[1] not in self.queues):
             raise TaskResultDoesNotExist(result_id)
         queue, id = found.groups()
-        # Look in the outbox before asking the cluster. A row leaves the outbox only after the cluster has stored its
-        # job, so a job that is being relayed is found in one place or the other.
+        # Check the outbox first, then the cluster. A job leaves the outbox only after the cluster has stored it, so
+        # this order cannot miss a job that is just being moved.
         record = self._unrelayed(queue, id) or self.queue(queue).job(id).get()
         if not record:
             raise TaskResultDoesNotExist(result_id)
@@ -104,7 +104,8 @@ class Backend(Entry, BaseTaskBackend):
     def _unrelayed(self, queue: str, id: str) -> Mapping[str, Any] | None:
         if not self.outbox:
             return None
-        # Query waiting and failed rows separately, so that each query uses its own index and skips the kept rows.
+        # Query waiting and failed rows separately, so that each query uses its own index and skips the rows that are
+        # already relayed.
         half = "select options, body, error from wiber_outbox where queue = ? and job_id = ? and"
         query = f"{half} {WAITING} union all {half} error is not null"
         for options, body, error in database_of(connections[self.outbox]).run(query, queue, id, queue, id):

@@ -137,8 +137,8 @@ class _Django(Database):
         return False
 
     def serves_relay(self) -> bool:
-        # A relay cannot use this connection: `django.db.connection` is one object, but stands for a different
-        # connection in each thread.
+        # A relay cannot use this connection: the object `django.db.connection` refers to a different connection in each
+        # thread.
         return False
 
     def use_autocommit(self) -> None:
@@ -178,8 +178,8 @@ class _SqlAlchemy(Database):
 
 
 def _of_session(session: Any) -> Database:
-    """Returns the database of an SQLAlchemy session. A session with `binds` cannot choose one by itself, because
-    plain SQL belongs to no model.
+    """Returns the database of an SQLAlchemy session. A session with `binds` chooses its database by model, so it
+    cannot choose one for plain SQL.
     """
     plain = getattr(session, "sync_session", session)
     try:

@@ -1,5 +1,5 @@
-//! Checks that each job's stored state agrees with its group and with the waits for child jobs, and that no two
-//! runnable jobs share a unique name.
+//! Checks that each job's stored state agrees with its group, and with any parent that waits for it. Also checks that
+//! no two runnable jobs share a unique name.
 
 use wiber_protocol::{job::FLOWS_FORMAT, jobs::JobState};
 
@@ -11,8 +11,8 @@ use crate::{
 };
 
 impl State {
-    /// Checks the stored state (card) of each job in every queue. Skips a queue whose job states are still being
-    /// updated, which happens after deleting records or moving its group to another offset.
+    /// Checks the stored state of each job in every queue. Skips a queue that is still updating its jobs after a
+    /// deletion of records or a change of its group's offset.
     pub(crate) fn check_cards(&self) -> CheckResult {
         for number in self.jobs.live_register_numbers() {
             let register = self.jobs.register(number);
@@ -47,8 +47,8 @@ impl State {
         Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
     }
 
-    /// Checks that a sleeping job waits for something that can still happen. If the job is a child whose state is kept
-    /// for its parent, also checks that the parent's wait for its children (the join) exists.
+    /// Checks that a sleeping job waits for something that can still happen. For a child job whose state is kept for
+    /// its parent, also checks that the parent's `join` still exists.
     fn is_sleep_consistent(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()
@@ -111,8 +111,8 @@ impl State {
         }
     }
 
-    /// Checks the jobs that have the same unique name as this job: exactly one is allowed to run, and at most one more
-    /// is on hold behind it. Exception: several are allowed to run if they all have the same key (see `is_name_taken`).
+    /// Checks that a unique name has one runnable job, and at most one more job on hold behind it. Several jobs may be
+    /// runnable only if they all have the same key (see `is_name_taken`).
     fn respects_unique_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
             let (held, free): (Vec<_>, Vec<_>) = self

@@ -180,9 +180,9 @@ impl Consumer {
 
     /// Locks the keys of all pending jobs when `order: key` is turned on.
     ///
-    /// Running jobs are not interrupted, so a job can be running while an older job with the same key is still pending.
-    /// In that case, all running jobs with that key continue *out of turn*, without the lock. When the last of them
-    /// stops, the lock goes to the key's oldest pending job.
+    /// A running job is not interrupted, even if an older job with its key is still pending. All running jobs with that
+    /// key then continue *out of turn*, without the lock. When the last of them stops, the lock goes to the key's
+    /// oldest pending job.
     pub(crate) fn lock_all_keys(&mut self, context: &Context<'_>) {
         let offsets: Vec<_> = self.pending.keys().copied().collect();
         let mut contested = BTreeSet::new();
@@ -285,8 +285,8 @@ impl Consumer {
         })
     }
 
-    /// Queues `report`, which later updates the job's stored state (its card). Does nothing if the consumer's queue
-    /// stores no such state.
+    /// Queues `report`, which later updates the job's stored state. Does nothing if the consumer's queue does not store
+    /// the states of jobs.
     pub(crate) fn report_to_cards(&mut self, report: CardReport, context: &Context<'_>) {
         if context.has_cards {
             self.reports.push(report);

@@ -41,8 +41,8 @@ const MAX_MISSED_RANGES: usize = 256;
 pub(crate) struct Ledger {
     /// The total number of jobs at offsets below `cursor`.
     ///
-    /// Offsets that were already deleted when counting began are not jobs. The cursor will count them as it passes, so
-    /// they are subtracted in advance.
+    /// The cursor counts every offset that it passes, even one that was deleted before counting began. Such offsets are
+    /// not jobs, so their number is subtracted in advance.
     jobs: i64,
     /// The offset up to which the ledger has scanned the topic. This may be ahead of the consumer's own position, but
     /// none of the records in between match the consumer's filter.
@@ -166,7 +166,7 @@ impl Ledger {
         self.is_quiet
     }
 
-    /// Sets the cursor to `offset`, where a record that matches the filter is about to be stored.
+    /// Moves the cursor to `offset`. Call it just before a record that matches the filter is stored there.
     pub(crate) fn resume_at(&mut self, offset: u64) {
         (self.cursor, self.is_quiet) = (offset, false);
     }
@@ -180,7 +180,7 @@ impl Ledger {
         self.jobs += jobs;
     }
 
-    /// Counts the end of the job at `offset`. `job` is `None` if the job is not pending.
+    /// Updates the counts when the job at `offset` ends. `job` is `None` if the job is not pending.
     pub(crate) fn count_end(&mut self, offset: u64, state: JobState, job: Option<&PendingJob>) {
         let state = if job.is_some_and(PendingJob::is_cancelled) {
             JobState::Cancelled
@@ -200,8 +200,8 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job as lost, when the consumer drops it to stay within its limit of remembered jobs. The topic keeps
-    /// the job's record, because it is not told that the job ended.
+    /// Counts a job as lost because the consumer has reached its limit of tracked jobs and dropped it. The job's record
+    /// stays in the topic.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
@@ -240,10 +240,10 @@ impl Ledger {
     }
 
     /// Updates the counts after the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead
-    /// letter, or `None` if that letter is deleted.
+    /// letter, or `None` if the letter was deleted.
     ///
-    /// Letters at offsets up to `inherited` are older than this consumer. They were never counted in `dead`, so they do
-    /// not decrement it.
+    /// Dead letters up to the offset `inherited` were written before this consumer existed, so `dead` never counted
+    /// them.
     pub(crate) fn count_redriven_or_dropped(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
         if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
             self.dead -= 1;
@@ -255,10 +255,10 @@ impl Ledger {
         }
     }
 
-    /// Updates the counts when a dead job is dropped or redriven, but is not queued again.
+    /// Updates the counts when a job stops being dead without returning to the queue.
     ///
-    /// A dropped job counts as cancelled. A redriven job is not queued if the same job is already waiting or pending.
-    /// The total then includes that job twice, so it is decremented.
+    /// If it was dropped, it counts as cancelled. If it was redriven, the same job was already waiting or pending, so
+    /// the total had counted it twice.
     pub(crate) fn count_not_requeued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -312,8 +312,8 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // Any part of `gone` beyond `lost + cancelled` is records that were deleted because other consumers had
-        // finished them. If this consumer has no filter, they were its jobs too, so count them as lost.
+        // The rest of `gone` are records that were deleted because other consumers had finished them. If this consumer
+        // has no filter, they were its jobs too, so count them as lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -321,7 +321,7 @@ impl Ledger {
         }
     }
 
-    /// Counts each deleted job as either lost or cancelled. A job is taken to be deleted if it is in no known state.
+    /// Counts each deleted job as either lost or cancelled. A job that is in no known state is assumed to be deleted.
     pub(crate) fn classify_deleted_jobs(&mut self, unended: OpenJobs<'_>) {
         let gone = self.uncounted_deleted_jobs(unended);
         let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
@@ -354,11 +354,11 @@ impl Ledger {
         }
     }
 
-    /// Moves the ledger's cursor up to the consumer's position. If the consumer has a filter, moves it on to the next
-    /// matching record.
+    /// Advances the ledger's cursor to the consumer's position. If the consumer has a filter, also skips the records
+    /// that do not match.
     ///
-    /// Moving on keeps the counts accurate. A deleted record can no longer be tested against the filter, so any record
-    /// that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did not match.
+    /// Skipping them early keeps the counts accurate. A deleted record cannot be tested against the filter, so each
+    /// record deleted ahead of the cursor counts as a lost or cancelled job.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: RecordSource<'_>) {
         if self.is_quiet {
             return;

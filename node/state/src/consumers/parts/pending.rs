@@ -102,8 +102,9 @@ pub(crate) struct PendingJobs {
     parked: BTreeSet<u64>,
     /// The jobs that sleep while they hold, or wait for, the lock on their key ([`PendingJob::sleeps_with_key`]).
     locked_sleepers: PagedSet<u64>,
-    /// The number of jobs that refer to their copy in the dead-letter topic ([`RareFields::copy`]): redriven and parked
-    /// jobs. While it is above 0, the consumer needs its dead letters.
+    /// The number of jobs that refer to their copy in the dead-letter topic ([`RareFields::copy`]). These are jobs sent
+    /// back from that topic, and dead jobs that still block their key. While there are any, the consumer needs its dead
+    /// letters.
     copies: u64,
 }
 
@@ -163,8 +164,8 @@ impl PendingJobs {
         &self.parked
     }
 
-    /// Returns whether any pending job refers to its copy in the dead-letter topic. Only two kinds of jobs do: those
-    /// sent back from that topic (redriven), and parked ones.
+    /// Returns whether any pending job refers to its copy in the dead-letter topic. Only two kinds do: jobs sent back
+    /// from that topic, and dead jobs that still block their key.
     pub(crate) fn needs_dead_letters(&self) -> bool {
         self.copies > 0
     }
@@ -192,8 +193,8 @@ impl PendingJobs {
             || self.max_attempts_of(job).is_some_and(|max| job.attempts >= max)
     }
 
-    /// Returns the jobs whose `is_exhausted` result can change when the consumer's `max_attempts` becomes `new`: those
-    /// with an attempt count between the old and the new limit. Skips jobs that set their own limit.
+    /// Returns the jobs that could become exhausted, or stop being exhausted, if `max_attempts` changed to `new`. Skips
+    /// jobs that set their own limit.
     pub(crate) fn affected_by_attempt_limit(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
         let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
         let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
@@ -335,8 +336,7 @@ const END_REASONS: [Option<EndReason>; 4] = [
 /// The flag that says that an encoded job includes its `terms`. It shares a byte with the job's `failure` and `fate`
 /// fields.
 const HAS_TERMS: u8 = 32;
-/// Shifts a job's `steps` field into the top two bits of the encoded failure byte. Those two bits hold an index into
-/// `STEP_USES`.
+/// Multiplying by this puts a job's `steps` field, as an index into `STEP_USES`, in the top two bits of a byte.
 const STEP_USE_MULTIPLIER: u8 = 64;
 const STEP_USES: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
 

@@ -27,7 +27,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The size limit for one request: a plan stops adding messages once they total this many bytes.
+/// The size limit for one request: no more messages are chosen once they total this many bytes.
 const MAX_PLAN_BYTES: u64 = 2 << 20;
 
 /// One dispatch makes at most this many deliveries from lanes.
@@ -78,8 +78,8 @@ pub(crate) struct ChosenJobs {
 
 enum NextChoice {
     Job(u64, LaneId),
-    /// The caller must choose again, for example because the work budget has run out or the lanes are about to be
-    /// removed.
+    /// No job was chosen yet, so the caller must try again. For example, the search has reached its work limit, or the
+    /// lanes are about to be removed.
     Unfinished,
     Nothing,
 }
@@ -203,9 +203,8 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // `take` can advance the backlog too far, so move it back to `plan.next`. This happens in a rare case: a
-            // consumer is deleted and created again under the same name, and a node then reports an unsent message of
-            // the old one.
+            // Move the backlog back to `plan.next`, in case `take` advanced it too far. That happens only if a consumer
+            // was recreated under the same name, and a node then reports an unsent message of the old consumer.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;

@@ -1,4 +1,4 @@
-//! Builds the log records that restore consumer groups, and the waits of parent jobs for their children.
+//! Builds the log records that restore consumer groups and joins. A join is a parent job's wait for its children.
 //!
 //! A single log entry activates all groups, and must be quick to apply. So the data that grows with the number of jobs
 //! is sent before that entry, in small pieces.
@@ -15,8 +15,8 @@ use crate::{
 };
 
 impl<C: RestoreIo> Writer<'_, C> {
-    /// Adds the records that restore the groups, and the waits of parent jobs for their children. `queues` maps each
-    /// queue's number in the backup to its new name.
+    /// Adds the records that restore the groups. Also adds records for the parent jobs that are waiting for child jobs.
+    /// `queues` maps each queue's number in the backup to its new name.
     pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
         let (export, tasks) = (self.export, self.add_joins(queues)?);
         let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, FinalPart::default());
@@ -53,8 +53,8 @@ impl<C: RestoreIo> Writer<'_, C> {
             .try_for_each(|id| self.add(first, &RestorePart::Chore(id)))
     }
 
-    /// Adds the records that restore the waits of parent jobs for their children. Returns the new ids of the waits that
-    /// have unfinished background work (`Join::task`).
+    /// Adds the records that restore the joins (parent jobs waiting for children). Returns the new ids of the joins
+    /// that have unfinished background work (`Join::task`).
     fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
         let (export, mut tasks) = (self.export, Vec::new());
         let (jobs, mut names): (_, Vec<_>) = (
@@ -89,8 +89,8 @@ impl<C: RestoreIo> Writer<'_, C> {
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.schedule_final_task();
             }
-            // Clear the stored outcome of this wait for child jobs. The cluster that restores the backup might still
-            // use log format 5, which cannot store the outcome.
+            // Clear the stored outcome of this join (a parent job waiting for its children). The cluster that restores
+            // the backup might still use log format 5, which cannot store it.
             join.outcome = JoinOutcome::default();
             tasks.extend(join.task.and(Some(id)));
             let queue = &queues[&join.parent.0];

@@ -40,8 +40,8 @@ impl RandomLog {
         record.into_iter().collect()
     }
 
-    /// Returns a random job key. Its middle part is one of `lanes` values. So some random logs have few keys, and
-    /// others exceed a consumer's limit on lanes.
+    /// Returns a random job key. `self.lanes` sets how many different keys there can be, so that some test runs have
+    /// few keys and others exceed a consumer's limit on lanes.
     fn job_key(&mut self) -> String {
         format!("s.{}.{}", self.random_below(self.lanes), self.random_below(2))
     }

@@ -16,8 +16,8 @@ impl MemberSlot {
     }
 }
 
-/// Records in the group's history that a member leaves, and which records it still holds. Call this before the
-/// coordinator removes the member.
+/// Adds an event to the group's history: a member leaves, still holding these records. Call this before the coordinator
+/// removes the member.
 pub(super) fn record_leave(
     core: &mut Coordinator,
     proposer: &Proposer,

@@ -9,8 +9,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DismissedWarnings {
     harms: Vec<Harm>,
-    /// The cluster time when the dismissed warnings reappear. The warnings about lost, dead and parked jobs are an
-    /// exception: they reappear only when the number of lost or dead jobs rises.
+    /// The cluster time when the dismissed warnings reappear. Does not apply to warnings about lost or dead jobs, or
+    /// about keys that dead jobs block. Those reappear when more jobs are lost or die.
     until_ms: u64,
     /// The consumer's count of lost jobs at the time of the dismissal. `exhausted` is its count of dead letters at that
     /// time. When a count rises above the value stored here, its warning reappears.
@@ -33,13 +33,14 @@ impl DismissedWarnings {
         }
     }
 
-    /// Resets the number of dismissed lost jobs, because the consumer's own count of lost jobs has restarted from 0.
+    /// Resets the count of lost jobs that was saved at the dismissal, because the consumer's own count has restarted
+    /// from 0.
     pub(crate) fn reset_lost_count(&mut self) {
         self.lost = 0;
     }
 
-    /// Returns the warnings that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that
-    /// are not dismissed.
+    /// Returns the warnings that stay hidden at the cluster time `date_ms`, and how many jobs were lost since the user
+    /// dismissed the warnings.
     pub(crate) fn still_dismissed(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         let holds = |harm: &Harm| match harm {
             Harm::Lost => lost <= self.lost,

@@ -1,9 +1,9 @@
-//! Tests two features together on one job. Each pair of features has its own queue and its own `FeaturePairRun`, the
-//! client that acts as the queue's producer and operator.
+//! Tests two features together on one job. Each pair of features has its own queue. A `FeaturePairRun` acts as that
+//! queue's producer and operator.
 //!
-//! The queue's main job runs until this client lets it end. Meanwhile the client starts the first feature, and then the
-//! second. After starting a feature, it waits until the log or an answer shows the effect. So faults can delay the test
-//! of a pair, but cannot prevent it. If the first feature is a join, the second feature acts on a child job.
+//! It keeps the queue's main job running while it starts the first feature, and then the second. After each, it waits
+//! until the log or an answer shows the effect. So faults can delay the test, but cannot prevent it. If the first
+//! feature makes the job wait for child jobs, the second feature acts on a child.
 
 mod handler;
 
@@ -123,7 +123,7 @@ impl FeaturePairRun {
         }
     }
 
-    /// Returns a job with the options of both features. Its data is also its result.
+    /// Returns a job with the options of the two features under test. The job's result will equal its data.
     fn job(&self, id: &str) -> NewJob {
         let padding = ".".repeat(match (self.has(Feature::FullDisk), id) {
             (false, _) => 0,
@@ -185,7 +185,7 @@ impl FeaturePairRun {
         self.enqueue_competing_jobs(feature, "early").await;
     }
 
-    /// Enqueues extra jobs for `feature` to act on, by dropping, replacing, sorting or holding them back.
+    /// Enqueues extra jobs, so that `feature` has something to drop, replace, sort or hold back.
     async fn enqueue_competing_jobs(&self, feature: Feature, round: &str) {
         let [one, other] = ["a", "b"].map(|letter| format!("{round}-{feature:?}-{letter}"));
         let plain = |id: &str| NewJob::new(id.to_owned()).id(id).key(KEY_AND_UNIQUE_NAME);
@@ -284,8 +284,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Returns whether the test can safely set `keep_per_key` on the queue. It can only if the tested features create
-    /// no other jobs with the key of the main job and its children.
+    /// Returns whether the test can safely set `keep_per_key` on the queue. That is safe only if no jobs other than the
+    /// main job and its children use their key.
     fn limits_versions(&self) -> bool {
         self.has(Feature::Join) && (self.has(Feature::Signal) || self.has(Feature::Timeout))
     }
@@ -303,9 +303,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Changes the queue's settings for `feature`. If the other feature is a wait for child jobs, sometimes turns order
-    /// by key off again afterwards. In log format 5, this leaves parent and child waiting for each other until the log
-    /// switches to the next format.
+    /// Changes the queue's settings for `feature`. If the test also uses child jobs, sometimes turns `order: key` off
+    /// again afterwards. In log format 5, parent and child then wait for each other until the format is upgraded.
     async fn configure(&self, feature: Feature) {
         let (program, mut changes) = (&self.program, GroupChanges::default());
         let is_older = program.oracle().log_format() < FLOWS_FORMAT;
