@@ -73,8 +73,8 @@ pub struct Listing {
 /// Returns the path of a request that lists topics, with the narrowest pattern that matches `topic`. Unlike a request
 /// for a single topic, a list request needs no majority and causes no messages between the nodes.
 pub fn topic_listing_path(topic: &str) -> String {
-    // In a topic name, any dot-separated part can be `>`. A pattern cannot match that literally, so use the wildcard
-    // `*` for these parts.
+    // A part of a topic name can be `>`, which a pattern would read as a wildcard for all remaining parts. Replace it
+    // with `*`, which matches one part.
     let parts: Vec<_> = topic
         .split('.')
         .map(|part| if part == ">" { "*" } else { part })

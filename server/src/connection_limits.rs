@@ -1,5 +1,5 @@
-//! Divides the gateway's file descriptors between its clients and its own work. Its own work is connecting to the
-//! nodes, and starting and watching their processes.
+//! The file descriptors that the gateway keeps for itself and does not give to clients. It needs them to connect to the
+//! nodes, and to start and watch their processes.
 
 /// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for telling
 /// clients that they are refused, and 20 for everything else.

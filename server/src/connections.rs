@@ -65,8 +65,8 @@ pub(crate) struct Connections {
     evicted: AtomicU64,
 }
 
-/// A permit for a file descriptor other than a client's connection, such as a log file. It counts as one waiting client
-/// until it is dropped.
+/// Permission to open one file descriptor that is not a client's connection, such as a log file. While it is held, it
+/// counts against the limit on waiting clients.
 pub(crate) type DescriptorPermit = [OwnedSemaphorePermit; 2];
 
 impl Connections {
@@ -140,8 +140,8 @@ impl Connections {
         }
     }
 
-    /// Closes connections whose clients do not read. Returns whether any was closed because other clients need its
-    /// memory.
+    /// Closes connections whose clients do not read. Returns true if at least one was closed to free memory for other
+    /// clients.
     fn close_stalled(&self, now: Instant) -> bool {
         let mut blocked: Vec<_> = (self.open.lock().values())
             .filter_map(|open| Some((open.stall(now)?, open.clone())))

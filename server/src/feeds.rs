@@ -1,10 +1,10 @@
-//! Reads each topic once for all sockets and event streams.
+//! Lets all sockets and event streams share one read of each topic.
 //!
 //! A *feed* is one subscription at a node, with its recent records. A [`Reader`] is a position in a feed. The feed
-//! never waits for a reader. A reader that falls behind the recent records reads from the log until it has caught up.
+//! never waits for a reader: one that falls too far behind reads from the log until it has caught up.
 //!
-//! The feeds of single topics share a few connections ([`Tails`]). The feed of a topic pattern or key pattern has its
-//! own connection, because a node's lines do not say which pattern they belong to.
+//! Feeds of single topics share a few connections ([`Tails`]). A feed for a topic pattern or a key pattern needs its
+//! own connection, because the node does not say which pattern a record has matched.
 
 mod event;
 mod feed;
@@ -40,11 +40,11 @@ use self::{
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of single-key readers that get their own subscription at a node. The node then filters out the other
-/// keys, which is cheaper for a few readers of a busy topic.
+/// Maximum number of single-key readers that get a subscription of their own. For a few readers of a busy topic that is
+/// cheaper, because the node filters out the other keys.
 ///
-/// Further readers share one subscription to the whole topic (its *feed*). So do all readers of a topic that has a feed
-/// already.
+/// Further readers share one subscription to the whole topic. If the topic already has such a subscription, a new
+/// reader always shares it.
 const MAX_UNSHARED_KEY_READERS: usize = 64;
 
 /// Identifies a shared subscription (a feed): `(topic or topic pattern, key pattern)`.
@@ -128,8 +128,8 @@ impl Feeds {
         Some(subscribed)
     }
 
-    /// Returns the subscription that all readers of a topic share (its feed). Returns `None` if `end` is outdated,
-    /// because the topic has since been deleted and created again.
+    /// Returns the subscription that all readers of a topic share. Returns `None` if the topic has been deleted and
+    /// created again since `end` was looked up.
     fn topic_feed(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<SubscribedFeed>> {
         loop {
             let subscribed = self.find_or_start((topic.clone(), None), || {

@@ -32,8 +32,8 @@ impl Line {
     }
 }
 
-/// Returns the lines for `events`, newest first, with a heading above each term. Each term appears once: if an event of
-/// term 3 comes after an event of term 4, both are listed under term 4.
+/// Returns the lines for `events`, newest first, with one heading per term. A late event of an old term is listed under
+/// the newer term, so that no heading repeats.
 fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     sort_by_key(&mut events, |event| (event.order, event.seq));
     let mut lines = Vec::new();
@@ -49,8 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns `wanted`, but with at most one line that is not in `drawn` yet: the first. If the two have no line in
-/// common, returns all of `wanted`.
+/// Returns the lines to draw next: those of `wanted` that are already in `drawn`, plus the first new one. If the two
+/// lists share no line, returns all of `wanted`.
 fn with_one_new_line(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;
@@ -59,9 +59,9 @@ fn with_one_new_line(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     wanted
 }
 
-/// Returns a memo that catches up with `wanted` by adding one line per update, all before the next repaint. If Leptos'
-/// `For` got several new lines at once, it would briefly detach the lines below them, which would lose the focus and
-/// the text selection.
+/// Returns a memo that adds the new lines of `wanted` one at a time, all before the next repaint. Given several new
+/// lines at once, Leptos' `For` would briefly detach the lines below them, and so lose the focus and the text
+/// selection.
 fn add_lines_incrementally(wanted: Memo<Vec<Line>>) -> Memo<Vec<Line>> {
     let again = ArcTrigger::new();
     Memo::new(move |drawn: Option<&Vec<Line>>| {

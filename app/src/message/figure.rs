@@ -10,8 +10,8 @@ use crate::markup::{Markup, markup};
 
 /// The y position of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
-/// The time axis extends to at most this multiple of the time that the publisher waited. Steps that end later are left
-/// off the axis.
+/// The time axis is at most this many times as long as the publisher's wait. Steps that end later are left off the
+/// axis.
 const MAX_AXIS_TO_WAIT_RATIO: i64 = 4;
 /// Minimum distance between two step numbers on the same side of a lane, in percent of the width.
 const NUMBER_GAP: f64 = 2.0;

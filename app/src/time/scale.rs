@@ -8,7 +8,8 @@ use wiber_api::words::NBSP;
 const MAX_WIDENING: f64 = 4.0;
 /// Minimum offset at the outermost tick, in milliseconds.
 const MIN_REACH_MS: f64 = 0.001;
-/// The largest offset that must fit is multiplied by this factor, so that the bars end before the outermost tick.
+/// The scale reaches this many times as far as the largest clock offset shown, so that no bar touches the outermost
+/// tick.
 const MARGIN_FACTOR: f64 = 1.15;
 /// The scale shrinks only when the clocks use less than this fraction of it. That keeps the scale from changing too
 /// often.
@@ -81,8 +82,7 @@ impl Scale {
         };
         [-1.0, -0.5, 0.0, 0.5, 1.0].map(|part| {
             let ms = part * self.reach_ms;
-            // One decimal is enough for a label. The outermost tick is at 1, 2 or 5 times a power of ten, so the tick
-            // halfway to it is at 0.5, 1 or 2.5 times that power.
+            // One decimal is enough, because every tick is a multiple of half a power of ten.
             let size = ms.abs() * scale;
             let size = if (size - size.round()).abs() > 0.01 {
                 format!("{size:.1}")
@@ -99,11 +99,10 @@ impl Scale {
     }
 }
 
-/// Returns the largest offset that the scale must show, in milliseconds.
+/// Returns the largest clock offset that the scale must show, in milliseconds.
 ///
-/// First picks a baseline: the largest offset of a clock that agrees with the majority. If no clock agrees, the
-/// baseline is the smallest offset above zero. Then extends the result to the clocks that disagree, but only those
-/// within `MAX_WIDENING` times the baseline.
+/// The scale covers every clock that agrees with the majority or, if none agrees, the smallest offset above zero. It
+/// widens to include other clocks, but at most by the factor `MAX_WIDENING`.
 fn needed_ms(extents: &[Extent]) -> f64 {
     let largest = |agreeing: bool| {
         extents

@@ -55,8 +55,8 @@ pub struct State {
 struct Pause {
     events: Vec<TraceEvent>,
     lanes: Vec<Lane>,
-    /// The request that would load the paused moment from the gateway. The page skips this request, because `events`
-    /// already covers that moment.
+    /// The gateway request that would load the events of the paused moment. It is never sent, because `events` already
+    /// has them.
     request: String,
 }
 
@@ -140,7 +140,8 @@ impl State {
         }
     }
 
-    /// Returns lanes without the nodes' current states, so that each lane is drawn from its events alone.
+    /// Returns the timeline's lanes, one per node, for showing a past moment. They omit the nodes' current states, so
+    /// that only the events are drawn.
     fn past_lanes(self) -> Vec<Lane> {
         let is_thinned = self.is_thinned();
         let past = |lane| Lane {
@@ -189,8 +190,8 @@ impl State {
         });
         address.selected = figure.selected.as_ref().map(EventId::from_event);
         if was_live && let Some(last) = figure.spots.last() {
-            // Save only what the user has seen. Under load, more events have arrived since the last redraw, and they
-            // would change the paused picture. Of those newer events, keep only the ones that the filter hides.
+            // Leave out the events that arrived after the last redraw, because they would change the paused picture.
+            // Events that the filter hides cannot change it, so they stay.
             let is_seen = |event: &&TraceEvent| {
                 event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
             };

@@ -98,8 +98,7 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
             offset.get()
         ))
     });
-    // Reload the record when any of these values changes, because a change is a sign that the record was stored or
-    // deleted.
+    // Reload the record when any of these values changes, because the record may then have been stored or deleted.
     let signs = memo(move || {
         let (window, offset) = (feed.window.read(), offset.get());
         let is_in_range = window.stored.contains(&offset);

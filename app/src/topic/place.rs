@@ -58,9 +58,8 @@ impl TopicPageQuery {
         let mut place = Self::default();
         for (name, value) in serde_urlencoded::from_str::<Vec<(String, String)>>(query).unwrap_or_default() {
             match (name.as_str(), value.parse().ok()) {
-                // Without wasm, the form sends the field *go to* as the parameter `go`. It may hold a relative time
-                // such as `10m ago`. Round `now_ms` down to a whole minute, so that repeated renderings of the page
-                // compute the same `TopicPageQuery`.
+                // Without wasm, the form's *go to* field arrives as `go`, and can be a relative time such as `10m ago`.
+                // Round `now_ms` down to a minute, so that rendering the page twice gives the same result.
                 ("go", _) => return Self::from_go_to_text(&value, now_ms - now_ms % 60_000, Zone(0)),
                 ("from", Some(offset)) => place.start = Start::From(offset),
                 ("before", Some(offset)) => place.start = Start::Before(offset),

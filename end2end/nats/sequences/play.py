@@ -40,7 +40,8 @@ class Result:
     differences: list[tuple[int, Difference]] = field(default_factory=list)
     transcript: list[str] = field(default_factory=list)
     calls: int = 0
-    # The state fields that still differ because of an allowed difference in an earlier call.
+    # The state fields in which the two servers are expected to differ, because of an allowed difference in an earlier
+    # call.
     listed: set[str] = field(default_factory=set)
 
 
@@ -122,8 +123,8 @@ class Player:
                 return " | ".join(filter(None, parts))
 
     async def answers(self, count: int) -> None:
-        """Waits until both servers have read the call, and at least one server has sent `count` messages or a final
-        status.
+        """Waits until both servers have read the request, and at least one has answered with `count` messages or a
+        final status.
         """
 
         def answered(client: Client) -> bool:

@@ -8,8 +8,8 @@ import values
 from moves import Moves
 from script import HOUR_NS, Fields, Line, Wait, ticks
 
-# A wait lasts 1.25 ticks, and a sequence has at most two waits. So calls happen at 0, 1.25 or 2.5 ticks. Timers last
-# whole ticks, so no call is close to a timer's expiry.
+# Timers expire after whole ticks, and no call may come close to an expiry. A sequence waits at most twice, so its calls
+# happen at 0, 1.25 or 2.5 ticks.
 WAIT = Wait(1.25)
 
 
@@ -135,8 +135,8 @@ def timeouts(m: Moves) -> None:
     answers = ["+ACK", "+WPI", "-NAK", f"-NAK {ticks(1, 'text')}", f'-NAK {{"delay":"{ticks(1)}"}}']
     for _ in range(2):
         m.pull()
-        # Acknowledge only the newest delivery. Answering several would start timeouts that are a few milliseconds
-        # apart, and nats-server reorders those.
+        # Answer only the newest delivery. Answering several would start timers a few milliseconds apart, and
+        # nats-server can fire those out of order.
         m.script.ack(-1, m.random.choice(answers))
         m.script.calls.append(WAIT)
     m.pull()

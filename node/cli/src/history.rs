@@ -32,7 +32,7 @@ pub(crate) struct HistoryOptions {
     /// The topic (for a pattern of topics, use `wiber sub`)
     #[arg(value_parser = topic::topic_name)]
     topic: String,
-    /// Print the newest N records; with --since or --offset, the first N from there [default: 10; with --since or --offset, all]
+    /// Print the newest N records [default: 10]. With --since or --offset, print the first N from there [default: all]
     #[arg(short = 'n', long = "last", value_name = "N")]
     count: Option<u64>,
     /// Start at this time: `2026-11-27 14:38:30` (local, or with a zone), `14:38`, `yesterday`, Unix seconds or
@@ -95,8 +95,8 @@ fn deleted_records_warning(
     (wanted < start).then(|| format!("retention already deleted offsets {wanted} to {}", start - 1))
 }
 
-/// Returns a read of the last `count` records before the offset `before`, oldest first. Finds where to start by paging
-/// backwards with the read `newest`.
+/// Builds a `Read` for the last `count` records before the offset `before`, oldest first. To find the first of them, it
+/// pages backwards using `newest`.
 async fn ending_before(
     client: &Client,
     newest: Read,

@@ -49,8 +49,8 @@ pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Stops counting memory that was counted with [`Self::add`].
     fn release(&self, holding: Holding, bytes: usize);
 
-    /// Returns whether memory is short for this purpose. If it is, the library receives data in small steps, or
-    /// delivers held-back records early.
+    /// Returns whether memory is short for the kind of data in `holding`. If so, the library receives less data at a
+    /// time, or delivers the records that it is holding back early.
     fn is_scarce(&self, holding: Holding) -> bool;
 
     /// Returns `None` if a subscription or member can queue another record now. Otherwise returns a future that it must

@@ -5,8 +5,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Inner, reasons::Reason};
 
-/// After a node has been silent for [`crate::ClientOptions::keepalive`], the client checks whether the node has the
-/// newest records. The pause between two checks then doubles, up to this many times `keepalive`.
+/// The longest pause between two checks of whether a silent node has the newest records, as a multiple of
+/// [`crate::ClientOptions::keepalive`]. The pause starts at `keepalive`, and doubles each time.
 const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 impl Inner {

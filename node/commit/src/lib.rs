@@ -47,8 +47,8 @@ fn commit_of(root: &Path) -> Option<String> {
         let digits = hash.get(..COMMIT_HASH_DIGITS)?;
         (digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| digits.to_owned())
     };
-    // Fall back to reading the files in `.git`, because `cargo install --git` works even if `git` is not installed. In
-    // cargo's clones, the branch has its own file.
+    // Read the files in `.git` as a fallback, because `cargo install --git` works without the `git` program. Packed
+    // refs need no handling, because cargo's clones keep the branch in a file of its own.
     let without_git = || {
         let head = read(".git/HEAD")?;
         match head.trim_end().strip_prefix("ref: ") {

@@ -175,7 +175,7 @@ pub struct Reader<R> {
     input: R,
     sum: RunningChecksum,
     pub header: Header,
-    /// The encoded state at the point up to which retention has deleted the log. Empty if retention has not deleted
+    /// The encoded state as of the last log entry that retention has deleted. Empty if retention has not deleted
     /// anything.
     pub snapshot: Bytes,
     /// The log format that the snapshot needs.
@@ -183,8 +183,8 @@ pub struct Reader<R> {
     /// The position of the last entry read. Before the first read, the position up to which retention has deleted the
     /// log.
     pub last: Option<LogId>,
-    /// A restore needs at least the log entries up to this index. They contain the record copies that the snapshot
-    /// refers to.
+    /// A restore needs the log at least up to this index, because the snapshot refers to records that were copied into
+    /// those entries.
     pub needed_index: u64,
 }
 

@@ -39,8 +39,8 @@ pub fn time_span_or_seconds(text: &str) -> Option<Duration> {
     }
 }
 
-/// Parses a number of small time units, such as milliseconds. Accepts the forms that programs print: `1500`, `12.5` or
-/// `1e3`. Rounds up, so that a timer never fires early. A number above `u64::MAX` becomes `u64::MAX`.
+/// Parses a duration without a unit, such as a number of milliseconds: `1500`, `12.5` or `1e3`. Rounds up, so that a
+/// timer never fires early. A number above `u64::MAX` becomes `u64::MAX`.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -66,7 +66,7 @@ pub fn size(text: &str) -> Option<u64> {
         return None;
     };
     let unit_bytes = match unit.to_ascii_lowercase().as_str() {
-        // Refuse a fraction of bytes, because the dot in `1.000 B` is a thousands separator.
+        // Refuse a dot in a number of bytes, because `1.000 B` may be meant as a thousand.
         "b" | "byte" | "bytes" if !number.contains('.') => 1,
         "kb" => 1_000,
         "mb" => 1_000_000,

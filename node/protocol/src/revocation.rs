@@ -22,8 +22,8 @@ pub const REVOCATIONS_FORMAT: u32 = 5;
 pub const MAX_REVOKED_NAMES: usize = 1_000;
 /// The reason text in the `ERR unavailable` reply to any change request on a revoked connection.
 pub const REVOKED_REASON: &str = "this connection is revoked, so nothing was changed: open a new one";
-/// The header that gives a `POST /import` request a name, so that the client can later revoke the request as it would a
-/// connection. The value is the name, a space, and a [`Sender::opened_index`].
+/// The header that names a `POST /import` request. The client can then revoke the request, just as it can revoke a
+/// named connection. The value is the name, a space, and a [`Sender::opened_index`].
 pub const HEADER_CONNECTION: &str = "wiber-connection";
 /// The header of `POST /import` that lists the connections to revoke before the import. It holds their names, separated
 /// by spaces.

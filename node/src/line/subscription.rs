@@ -116,9 +116,9 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    // A redelivery could mean that this member's machine is dead, so mark the machine as suspected. Its
-                    // connection is then closed within seconds if it does not answer. Otherwise further deliveries to
-                    // it would use up the jobs' attempts.
+                    // A redelivery could mean that this worker's machine is dead. Mark the machine as suspected, so
+                    // that it is disconnected within seconds unless it answers. Deliveries to a dead machine would use
+                    // up the jobs' attempts.
                     if let Some(address) = address.filter(|_| feed.has_redelivered()) {
                         self.clients.machines.suspect(address);
                     }
@@ -148,8 +148,8 @@ impl Subscription {
         let line = match end {
             MembershipEnd::NotLeader => ended(Ended::NotLeader),
             MembershipEnd::NoSuchGroup => ended(Ended::NoSuchGroup),
-            // Format the line by hand, because the published enum `Ended` is exhaustive and cannot gain a variant for
-            // it. Only members that joined with `WORK` get this line.
+            // Format the line by hand, because a new variant in the public enum `Ended` would break programs that match
+            // on it. Only members that joined with `WORK` get this line.
             MembershipEnd::TimedOut => format!("ENDED {topic} timed_out\n").into_bytes(),
         };
         self.deliver(Some(line.into()), true).await
@@ -181,7 +181,8 @@ impl Subscription {
         let Some(after) = cursor.deleted_after().await else {
             return Some(());
         };
-        // Format the line by hand, because the published enum `Reply` is exhaustive and cannot gain a variant for it.
+        // Format the line by hand, because a new variant in the public enum `Reply` would break programs that match on
+        // it.
         let line = format!("DELETED {} {after}\n", self.key.0).into_bytes();
         self.deliver(Some(line.into()), false).await
     }
@@ -256,8 +257,8 @@ impl Subscription {
         pause.is_some()
     }
 
-    /// Lets other tasks run. The semaphore limits how many busy subscriptions can be ahead of them in the scheduler's
-    /// queue. See [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
+    /// Lets other tasks run. The semaphore keeps busy subscriptions from filling the scheduler's queue and so delaying
+    /// those tasks. See [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
     async fn await_turn(&self) {
         let _turn = self.clients.turns.acquire().await;
         tokio::task::yield_now().await;

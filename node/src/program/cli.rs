@@ -55,16 +55,16 @@ pub(crate) struct Args {
     /// Rename this node's data folder (nothing is deleted) and rejoin with a copy of the other nodes' data
     #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub rebuild: bool,
-    /// Make this node the only member of a new cluster that keeps its data, because most nodes of the old cluster are
-    /// lost for good. Other nodes can join it with --rebuild
+    /// Start a new cluster from this node's data, with this node as the only member. Use it when most nodes of the old
+    /// cluster are lost for good. Other nodes can then join with --rebuild
     #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub force_new_cluster: bool,
     /// With --rebuild or --force-new-cluster: only change the data folder and exit, so that a service can start the node
     #[arg(long, requires = "repair")]
     pub prepare: bool,
-    /// Go on without this log entry and all later ones, because no intact copy is left, or because the entry stops every
-    /// node. Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is
-    /// needed, too. With that option, intact entries are deleted as well
+    /// Discard this log entry and all later ones. Acknowledged messages may be lost. Use it if the entry has no intact
+    /// copy left, or stops every node. The node's log output names the index, and says whether you also need
+    /// --force-new-cluster, which lets intact entries be deleted too
     #[arg(long, value_name = "INDEX", conflicts_with = "rebuild")]
     pub give_up_entry: Option<u64>,
     /// Start with a clock that is ahead of the machine's clock by this much (negative: behind)
@@ -96,10 +96,10 @@ pub(crate) struct Args {
     /// The address on which the NATS ports listen, such as 0.0.0.0 in a container [default: that of the other ports]
     #[arg(long, env = "WIBER_NATS_LISTEN", value_name = "ADDRESS", value_parser = without_port)]
     pub nats_listen: Option<String>,
-    /// The log format in which a new cluster begins. Tests of the switch need an older one
+    /// The log format in which a new cluster begins. Tests of format upgrades start with an older one
     #[arg(long, hide = true, default_value_t = NEWEST_LOG_FORMAT, value_parser = clap::value_parser!(u32).range(1..=i64::from(NEWEST_LOG_FORMAT)))]
     pub first_log_format: u32,
-    /// The starter of this process. A gateway that exits stops only the nodes that a gateway started
+    /// Who started this process. When a gateway exits, it stops only the nodes that were started by a gateway
     #[arg(long, hide = true, default_value_t = StartedBy::Hand, value_parser = started_by())]
     pub started_by: StartedBy,
 }

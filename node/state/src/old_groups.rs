@@ -132,10 +132,10 @@ impl GroupState {
             }
         }
         if self.done.len() as u64 > 2 * GROUP_WINDOW {
-            // Keep `done` from growing without limit: remove the offsets of deleted records, except the highest.
+            // Limit the size of `done` by dropping the offsets of deleted records, except the highest offset.
             //
-            // Such offsets pile up when one old unacknowledged record holds back `next_offset`, while later records are
-            // acknowledged and then replaced by newer records with the same keys.
+            // They pile up while one old unacknowledged record keeps `next_offset` from advancing, and later records
+            // are acknowledged and then replaced by key.
             let highest = self.highest_reached_offset();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));
@@ -200,8 +200,8 @@ impl GroupState {
         }
     }
 
-    /// Moves `next_offset` past gaps and past records that are done. Always stops at a delivered record that is not
-    /// done, even if that record was deleted, because a member might still be processing it.
+    /// Moves `next_offset` past finished records and missing offsets. It never passes a record that a member may still
+    /// be processing, even if that record was deleted.
     fn advance(&mut self, topic: Offsets<'_>) {
         let delivered = self.delivered().next().unwrap_or(u64::MAX);
         loop {

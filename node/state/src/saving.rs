@@ -60,8 +60,8 @@ impl State {
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         topics.notes_causes = format.at_least(4);
-        // The first release did not save `uncleaned`. So in log format 1, use the index of the first entry that
-        // retention has not deleted.
+        // Log format 1 did not always save `uncleaned`, so derive it: it is the first entry that retention has not
+        // deleted.
         let uncleaned = if format.at_least(2) {
             checkpoint.uncleaned
         } else {
@@ -235,7 +235,7 @@ impl State {
         }
     }
 
-    /// Returns a generous estimate of the size of the topics, chunks and delayed records in a snapshot.
+    /// Returns a high estimate of how many bytes the topics, chunks and delayed records take in a snapshot.
     pub fn delta_bytes(&self) -> u64 {
         let rows = self.upkeep.chunks.by_last_index.len() + self.upkeep.ages.kept.len();
         self.topics.totals().encoded_bytes

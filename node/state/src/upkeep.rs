@@ -29,8 +29,8 @@ pub(crate) struct TopicPass {
 pub struct UpkeepState {
     /// All log entries up to this one are deleted.
     pub cut: Option<LogId>,
-    /// The index of the log entry that last ordered old entries to be deleted. `None` in log format 1, which deletes
-    /// old entries without first copying any records from them.
+    /// The index of the most recent log entry that commanded the deletion of old entries. `None` in log format 1, which
+    /// deletes old entries without first copying records out of them.
     pub cut_entry: Option<u64>,
     /// The index of the last [`Upkeep::Erase`], unless it was cancelled.
     pub erase_index: Option<u64>,
@@ -100,8 +100,8 @@ impl UpkeepState {
         is_step
     }
 
-    /// Does one bounded step of the current `TopicPass`, if there is one. Returns true only if that pass was deleting
-    /// records for retention and is now complete.
+    /// Continues the current walk over all topics (`TopicPass`), if any, by a limited amount of work. Returns true when
+    /// a walk that deletes expired records has finished.
     pub(crate) fn continue_topic_pass(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
@@ -127,9 +127,9 @@ impl UpkeepState {
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;
         }
-        // Update each topic to find its copied records in this chunk. Until now, readers found them through their index
-        // segment. Skip *tracked* records: they have a row in the topic's table, which stores an address that never
-        // changes.
+        // Tell each topic that its copied records are now read from this chunk, instead of through their index segment.
+        // Skip the records that have a row in the topic's table (*tracked* records), because the address in that row
+        // never changes.
         for copied in chunk
             .records
             .iter()

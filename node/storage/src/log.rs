@@ -214,7 +214,7 @@ impl Log {
         self.queue_command(Box::new(drop), |_, _| Task::Roll);
     }
 
-    /// Returns the index of the oldest entry that is still in a file, even if it is purged. Blocks.
+    /// Returns the index of the oldest entry that is still in a file, even if that entry is purged. Blocks on disk I/O.
     pub fn first_index_in_files(&self) -> io::Result<u64> {
         let names = self.inner.disk.list(&self.inner.dir)?;
         Ok(names
@@ -269,8 +269,8 @@ impl Log {
         self.inner.shared.lock().state.purged
     }
 
-    /// Returns the index of the newest entry that is flushed to disk. While a purge is still waiting to be written, the
-    /// result can be lower than [`Log::purged`].
+    /// Returns the index of the newest entry that is flushed to disk. It can be lower than [`Log::purged`] until the
+    /// deletion of old entries has reached the disk.
     pub fn flushed_index(&self) -> Option<u64> {
         self.inner.shared.lock().state.flushed_index()
     }

@@ -71,8 +71,8 @@ impl Phi {
         self.phi_excluding_pause(now_ns, planned_ns, 0)
     }
 
-    /// Like [`Self::phi_at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not
-    /// run since the last answer. It includes the pauses reported to `on_process_resumed`.
+    /// Like [`Self::phi_at`], but does not blame the peer for time in which this process was not running. `starved_ns`
+    /// is that time since the peer's last answer, including the pauses reported to `on_process_resumed`.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"

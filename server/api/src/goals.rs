@@ -91,7 +91,8 @@ pub struct SceneFindings {
     /// The result in one sentence.
     pub summary: String,
     pub rows: Vec<ReadingRow>,
-    /// For `recovery`: the last entries that the node found, if its status still lists them.
+    /// For `recovery`: the last entries that the node found in its own log when it restarted, if its status still lists
+    /// them.
     pub found: Vec<EntryMark>,
     /// For `recovery`: the first entries that the node fetched.
     pub fetched: Vec<EntryMark>,

@@ -56,7 +56,7 @@ pub struct Light {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Violation {
-    /// The time of the newest report that is part of the contradiction, in milliseconds since the Unix epoch.
+    /// The time of the newest of the reports that show the violation, in milliseconds since the Unix epoch.
     pub at_ms: i64,
     /// The contradiction, as a sentence.
     pub facts: String,

@@ -88,8 +88,8 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Returns the body to store. In a conversation, a text always gets the prefix `<sender>: `. In other topics, it
-    /// gets the prefix only if it would be misread without it, as the text `42` would be read as JSON.
+    /// Returns the body to store. A text gets the prefix `<sender>: ` in a conversation. In other topics it gets the
+    /// prefix only to avoid a misreading: a bare `42`, for example, would be read as JSON.
     pub(super) fn body(&self, sender: &str, topic: &str) -> Vec<u8> {
         let is_misread = || Payload::from_record_body(self.bytes(), topic, Some(sender)).1 != *self;
         match self {

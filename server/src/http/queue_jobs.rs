@@ -37,8 +37,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("POST /api/queues/{queue}/jobs/{id}/cancel", cancel)
         .summary("cancel_job", "Cancel a job")
         .errors(&[409, 504]);
-    // A job's id can be `retry` or `cancel`. The bulk routes `jobs/retry` and `jobs/cancel` would hide such a job, so
-    // add a `GET` route for each.
+    // A job's id can be `retry` or `cancel`, which gives it the same path as a bulk route. Add a `GET` route for both
+    // paths, so that such a job can still be read.
     for id in ["retry", "cancel"] {
         let show_it = move |gateway, connection, PathOf(queue), query| {
             show(gateway, connection, PathOf((queue, id.to_owned())), query)
@@ -99,8 +99,8 @@ async fn show(
     }
     let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
     let found = match Box::pin(job.get()).await {
-        // The job ended during the wait, and was then deleted together with its queue. Answer with what the wait
-        // returned (`ended`).
+        // The job ended while this request waited for it, but its queue has been deleted since. Answer with the outcome
+        // that the wait returned.
         Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
         found => found,
     };

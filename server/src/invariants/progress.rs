@@ -25,9 +25,8 @@ pub(super) fn check_commit_index(before: &NodeStatus, now: &NodeStatus) -> Outco
 
 /// Checks that offsets have no gaps, by comparing two statuses of a node.
 ///
-/// Each stored record uses one offset. So the sum of all topics' newest offsets must not rise by more than the number
-/// of new records. A smaller rise counts as neither a pass nor a violation, because some of the new records could be in
-/// deleted or unlisted topics.
+/// Each record takes one offset, so the topics' newest offsets together must not rise by more than the number of new
+/// records. A smaller rise proves nothing, because some new records could be in deleted or unlisted topics.
 pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));

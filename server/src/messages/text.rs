@@ -12,7 +12,7 @@ fn sender(request: &PublishRequest) -> Option<&str> {
         .filter(|sender| !sender.is_empty())
 }
 
-/// Builds the `Publish` for a request that sets `exact`. `text` is the request's [`stored_text`].
+/// Builds the `Publish` for a request that has its `exact` flag set. `text` comes from [`stored_text`].
 pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -> Publish {
     // A browser submits each line break of a form as CR LF.
     let publish = Publish::new(convo, text.replace("\r\n", "\n"));

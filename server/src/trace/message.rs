@@ -17,7 +17,7 @@ use super::{TraceExcerpt, exchange::TimeCorrections, roster::Roster};
 
 /// Maximum number of acknowledged messages that one search examines.
 const MAX_CANDIDATES: usize = 300;
-/// A search looks for a candidate's events within this many events before and after its acknowledgement.
+/// A message's events are searched for within this many trace events before and after its acknowledgement.
 const NEIGHBOURHOOD_EVENTS: usize = 1_500;
 /// A step's usual duration is the median over a sample of messages. The sample has at most this many messages, and
 /// needs at least [`MIN_SAMPLES`].
@@ -35,16 +35,16 @@ pub(crate) struct TracedMessage {
 }
 
 impl TraceExcerpt {
-    /// Returns the path of a message through the cluster. If steps are missing, also returns the nearest message whose
-    /// trace is complete.
+    /// Returns a message's path through the cluster. If its trace is incomplete, also returns the nearest message that
+    /// has a complete trace.
     pub(crate) fn trace_message(&self, subject: &TracedMessage) -> (MessageWay, Option<MessagePlace>) {
         let events = self.events();
         let mut way = build_message_way(&events, &self.roster, subject);
         let others: Vec<_> = fully_traced_messages(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
-        // The first two steps get no usual duration. For the second step, the data is missing: its start time is stored
-        // only in a message's record, and the sampled messages are known only from the trace.
+        // Compute no typical duration for the first two steps. The second step's start time is stored only in a
+        // message's record, and the records of the sampled messages are not loaded.
         for span in way.spans.iter_mut().skip(2) {
             let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
             let alike = alike.filter(|other| other.step == span.step && other.node == span.node);

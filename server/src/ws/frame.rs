@@ -41,7 +41,8 @@ pub(super) enum Frame {
     /// The subscription skipped deleted records, from `from` up to but not including `to`. Both are offsets for a
     /// single topic, and Lamport times for a pattern.
     ///
-    /// If `from` equals `to`, the deleted records are somewhere further on. The records that still exist are delivered.
+    /// If `from` equals `to`, some later records are deleted, but the frame does not say which. The remaining records
+    /// are still delivered.
     Skipped(Gap),
     /// Shows that the connection to the gateway works. Sent only if `heartbeat` was requested.
     Heartbeat,
@@ -94,7 +95,7 @@ pub(super) enum Frame {
 pub(super) struct Gap {
     pub from: Option<u64>,
     pub to: u64,
-    /// Present if the topic began at offset 1 again. Then earlier offsets are invalid.
+    /// Present if the topic's offsets have restarted at 1. Offsets from before the restart are then invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }

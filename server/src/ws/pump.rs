@@ -165,7 +165,8 @@ impl Pump {
     /// the wait. The timeout does not apply to a busy worker.
     async fn await_reader(&mut self) -> Option<()> {
         let (connection, idle_at) = (self.socket.connection.clone(), self.idle_deadline());
-        // Treat a worker as busy, and so exempt from the send timeout, until `is_busy` below returns false.
+        // A busy worker is exempt from the send timeout. Assume that a worker is busy until `is_busy` below says
+        // otherwise.
         connection.set_send_timeout_exempt(self.input.is_some());
         let mut sending = pin!(self.socket.flush());
         loop {

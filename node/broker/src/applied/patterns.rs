@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// woken by records that do not match.
 const MAX_PARTS: usize = 16;
 
-/// Selects the names that a pattern applies to, such as topic names or the keys of one topic.
+/// The kind of names that a pattern is matched against, such as topic names or the keys of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// The conversations of a person.
@@ -131,8 +131,8 @@ impl PatternWatch {
         }
     }
 
-    /// Returns the index of the first log entry that has matched the patterns since the last call, or `u64::MAX` if
-    /// none has. Between two calls, only the first match wakes the reader.
+    /// Returns the index of the first matching log entry since the last call, or `u64::MAX` if there is none. Only that
+    /// first match wakes the reader.
     pub(crate) fn take_first_match(&self) -> u64 {
         let mut taken = u64::MAX;
         self.bell.send_if_modified(|first| {

@@ -14,7 +14,8 @@ use crate::{
     write::{PublishResult, Stamper, disk_space::WritePurpose},
 };
 
-/// Limits of one commit: the number of dead letters, and the size after which no further letter is added.
+/// One commit holds at most this many dead letters. It also takes no more letters once it has reached
+/// `MAX_BYTES_PER_COMMIT`.
 const MAX_LETTERS_PER_COMMIT: usize = 256;
 const MAX_BYTES_PER_COMMIT: u64 = 256 << 10;
 /// After a consumer's dead letters could not be written, the next attempt for that consumer waits this long. Other

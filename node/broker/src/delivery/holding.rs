@@ -1,12 +1,12 @@
-//! Extends the deadlines of a member's jobs on behalf of its worker.
+//! Extends the deadlines of a worker's jobs for as long as its connection is open. The worker cannot do that itself
+//! while a handler blocks its event loop or holds the interpreter's lock.
 //!
-//! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node
-//! extends them for as long as the worker's connection is open.
+//! A frozen process also keeps its connection open, so the node checks that each job reaches its worker in time
+//! (`contact.rs`). If a job does not:
 //!
-//! But the connection of a frozen process also stays open. So the node checks whether each job reaches its worker in
-//! time (`contact.rs`). A job that does not arrive in time returns to the group as soon as the group has another
-//! worker, and no attempt is counted. The member then receives no further jobs until its worker runs again. If the
-//! member has no job left, its membership ends, and the worker joins again.
+//! - The job returns to the group as soon as the group has another worker. No attempt is counted.
+//! - The worker gets no more jobs until it runs again.
+//! - If the worker has no job left, it is removed from the group and joins again.
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,8 @@ use wiber_state::{Consumer, DeliveryGrant, Holder, Key, State};
 use super::{contact::WorkerContact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
-/// How many times the task checks the jobs' deadlines within one acknowledgement timeout. A job's deadline is extended
-/// only at every second check, so a job that finishes quickly needs no log entry for an extension.
+/// How many times the jobs' deadlines are checked within one acknowledgement timeout. A job's deadline is extended only
+/// at every other check, so that quick jobs end before they cost a log entry for an extension.
 const CHECKS_PER_TIMEOUT: u32 = 6;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A job counts as late if it has not reached its worker within the group's acknowledgement timeout. For this check,
@@ -47,8 +47,8 @@ struct LastCheck {
     /// For each delivery number: `(when the delivery was first seen, when its deadline was last extended)`.
     jobs: BTreeMap<u64, (Instant, Instant)>,
     ack_timeout: Option<Duration>,
-    /// Set while this task has stopped deliveries to the member: `(when they were stopped, parameters for joining
-    /// again)`.
+    /// Set while deliveries to the worker are stopped. Holds the time when they stopped, and the data needed to resume
+    /// them.
     drained: Option<(Instant, Joiner)>,
 }
 
@@ -85,16 +85,16 @@ impl DeadlineExtender {
     /// Returns a request to extend the deadline for each of the member's jobs that needs an extension now.
     fn due_extensions(&self, group: &Consumer, member: &Holder, seen: &mut LastCheck) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
-        // If the acknowledgement timeout has changed, extend at once, because a job keeps its old deadline until it is
-        // extended.
+        // If the acknowledgement timeout has changed, extend the jobs' deadlines at once. Until then, they are still
+        // based on the old timeout.
         let is_retimed =
             (seen.ack_timeout.replace(ack_timeout)).is_some_and(|earlier| earlier != ack_timeout);
         let (reader, earlier) = (
             JobReader::new(&self.replica, &self.key, group.id),
             std::mem::take(&mut seen.jobs),
         );
-        // Also extend at once if one of the member's jobs has timed out. After a timeout, the group stops delivering to
-        // the member until the member answers. An extension counts as an answer, so it restarts the deliveries.
+        // Also extend the deadlines at once if one of this worker's jobs has timed out. The worker then gets no jobs
+        // until it answers, and an extension counts as an answer.
         let is_urgent = is_retimed || member.is_silent();
         let mut actions = Vec::new();
         for grant in group.held_deliveries(member, 0) {
@@ -149,16 +149,15 @@ impl DeadlineExtender {
                 .map(|grant| reader.answer_action(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // Resuming the deliveries to a member needs log format 5 or later. Never resume them if it was the client that
-        // asked to stop them.
+        // Deliveries to a member can be resumed only from log format 5 on, and only if the client itself did not ask to
+        // stop them.
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_sent_command_since(*since))
         {
-            // The worker responds again, so resume its deliveries with a `Join`. That request can be lost. So keep
-            // `seen.drained` set: each check then repeats the `Join`, until the state shows that the member has
-            // rejoined.
+            // The worker responds again, so send a `Join` to resume its deliveries. A `Join` can be lost, so leave
+            // `seen.drained` set: every check then sends one until the member has rejoined.
             Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
                 seen.drained = Some((since, joiner.clone()));
                 vec![WorkAction::Join(joiner)]

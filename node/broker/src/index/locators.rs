@@ -24,8 +24,8 @@ use super::{Damage, Index, not_found};
 /// That release does not maintain locators, so they would become stale when it deletes records.
 const SUFFIX: &str = ".locator.tmp";
 
-/// The headers of the usable locator files, which store the position of each record in the log. Each file covers a
-/// sealed index segment, or a part of a segment that was still growing.
+/// The headers of the usable locator files. A locator file stores the positions of the records in one index segment, or
+/// in part of one if the segment was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
@@ -75,8 +75,8 @@ impl Index {
         Ok(files)
     }
 
-    /// Loads the usable locator files, which index ranges of the log, and deletes the unusable ones. A file is usable
-    /// if it belongs to this log, starts at or after the entry `next`, and overlaps no file that is already loaded.
+    /// Loads the locator files (caches of record positions), and deletes those that are unusable. A usable file belongs
+    /// to this log, starts at or after the entry `next`, and overlaps no file loaded before.
     pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
         for (first_index, path) in self.locator_files()? {
             match (first_index >= next).then(|| self.read_locator(&path)) {
@@ -129,8 +129,8 @@ impl Index {
             .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
     }
 
-    /// Looks up where a topic's records from `offset` on are stored in the log. Reads only one bucket (section) of the
-    /// locator file, so the result can be incomplete. Blocks.
+    /// Looks up where the log stores a topic's records, from `offset` on. Reads only one section of the locator file,
+    /// so it may not find them all. Blocks on disk I/O.
     pub(crate) fn locate(
         &self,
         locator: &Locator,
@@ -161,7 +161,8 @@ impl Index {
         }
     }
 
-    /// Deletes the locators that begin at or before `log_index`. Returns whether there were any.
+    /// Deletes the locator files (caches of record positions) whose first log entry is at or before `log_index`.
+    /// Returns whether there were any.
     pub(crate) fn delete_locators(&self, log_index: u64) -> io::Result<bool> {
         self.locators
             .by_first_index

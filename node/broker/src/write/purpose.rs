@@ -24,8 +24,8 @@ use super::{
     results,
 };
 
-/// Returns the least urgent of the reasons (purposes) for which `records` may use the reserved disk space. Returns
-/// `None` if any record has no such reason, and so must wait for free space.
+/// Returns why `records` may use the reserved disk space. If they have different reasons, returns the least urgent one.
+/// Returns `None` if any record has no reason, and so must wait for free space.
 pub(super) fn purpose_of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
     let mut least = TopicChange;
     for atomic in atomic_batches(records) {
@@ -52,7 +52,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Publish if let Command::Step(op) = Command::classify(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),
-        // A small result or a tombstone may use the reserved disk space just like the job's acknowledgement.
+        // A small job result, or a tombstone, has the same right to the reserved disk space as the job's
+        // acknowledgement.
         Command::Publish if results::is_small(record) => in_queue(&first.topic, Consuming),
         Command::Publish => in_queue(&first.topic, LargeResult),
         Command::Note { queue } if results::is_small(record) => in_queue(queue, Consuming),
@@ -125,10 +126,11 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
     }
 }
 
-/// Decides whether a delayed message may use the reserved disk space when it becomes due. Delivering it stores a copy.
+/// Decides whether a delayed message that becomes due may use the reserved disk space. Delivering the message stores a
+/// copy of it.
 ///
-/// From log format 4 on it may, in every topic, because the copy replaces the original record. In older formats it may
-/// not (`None`), because the original could be freed only by copying the whole log.
+/// From log format 4 on this is allowed, because the copy replaces the original. In older formats it is not (`None`),
+/// because the original's space could be freed only by copying the whole log.
 pub(crate) fn purpose_of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }

@@ -67,8 +67,8 @@ pub(super) struct Parts {
     pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
-    /// True if log entries might be missing between the stored log files and this base backup, as far as its writer
-    /// knew. For example, the cluster had already deleted them.
+    /// True if the writer could not rule out a gap between the stored log files and this base backup. A gap arises, for
+    /// example, if the cluster has already deleted those entries.
     pub follows_gap: bool,
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Catalog {
     /// Unfinished files: those that were being written, and those of base backups that have no [`PARTS`] file.
     pub leftovers: Vec<String>,
     pub extent: Extent,
-    /// How far the backup's recorded end time can lag, in seconds, while the program that writes the backup is running.
+    /// While the backup's writer is running, the end time that it has recorded is at most this many seconds old.
     pub silence_s: Option<u8>,
 }
 
@@ -121,7 +121,8 @@ fn moment(index: u64, time_us: u64) -> Moment {
 impl Catalog {
     /// Reads the catalog. Returns `None` if the store has no backup.
     pub(super) fn read(store: &Store) -> anyhow::Result<Option<Self>> {
-        // Read the head before listing the files, so that the listing includes every file that the head covers.
+        // Read `head.json`, which says how far the backup reaches, before listing the files. The listing then includes
+        // every file up to that point.
         let head = Head::read(store)?.and_then(Result::ok);
         let files = store.list()?;
         let cluster_of = |key: &str| key.split_once('/')?.0.parse::<ClusterId>().ok();
@@ -268,9 +269,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the time at which the backup ends, if `us` is at most `silence_s` seconds later. In that case the backup
-    /// can be complete although it does not reach `us`: while the cluster is idle, the backup's end time is updated
-    /// only periodically.
+    /// Returns the backup's end time if the time `us` is just after it, by at most `silence_s` seconds. Such a backup
+    /// may still hold everything up to `us`, because an idle cluster's backup updates its end time only now and then.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -295,8 +295,8 @@ impl Catalog {
             .contiguous_pieces(base.index)
             .last()
             .map_or(base, |piece| piece.end);
-        // The head file, which describes the whole backup, can name the same last entry with a later time. The cluster
-        // has then been idle since that entry, so use the later time.
+        // If `head.json` gives a later time for the same entry, the cluster was idle until then. The backup is valid up
+        // to that later time.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
@@ -332,8 +332,8 @@ impl Catalog {
     pub(super) fn outdated_files(&self, since_us: i64) -> (Vec<Moment>, Vec<ListedPiece>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // The chosen base backup is useless if the log files after it have a gap before `since_us`. In that case, keep
-        // the first base backup after the gap instead, if there is one.
+        // A base backup cannot restore to `since_us` if a log file between the two is missing. Then keep the first base
+        // backup after the gap instead, if there is one.
         if let Some(end) = kept
             .map(|base| self.last_restorable_moment(base))
             .filter(|end| end.time_us < since_us)

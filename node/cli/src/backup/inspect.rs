@@ -132,8 +132,8 @@ pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     print("the backup is whole\n").map(drop)
 }
 
-/// Reads every file, and removes the bad ones from the catalog. Returns `(index of the entry before the fault, description)`
-/// for each fault.
+/// Reads every file, and removes the bad ones from the catalog. For each fault, returns the index of the last entry
+/// before it, and a description.
 fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
     let (id, listed, mut faults) = (catalog.cluster_id, catalog.clone(), Vec::new());
     let mut base_ends = BTreeMap::new();

@@ -74,8 +74,8 @@ impl Roster {
         *self.cluster_id.lock() = Some(id);
     }
 
-    /// Keeps the list of nodes up to date. Returns only if the nodes keep denying access to this process. A restart with
-    /// other settings can fix that.
+    /// Keeps the list of nodes up to date. Returns only if the nodes keep denying this process access, which a restart
+    /// with different settings may fix.
     pub(super) async fn follow(&self) -> anyhow::Error {
         let mut known = FollowState {
             given: self.nodes(),
@@ -116,8 +116,8 @@ impl Roster {
         };
         let members = union(of_cluster(true).flat_map(|(_, line)| &line.nodes));
         if members.is_empty() {
-            // No node in service has listed members, so also use the lists of the out-of-service nodes. A removed node
-            // might know the node that replaced it.
+            // No working node has reported the members, so use what the out-of-service nodes report. A removed node
+            // might know its replacement.
             let referred = of_cluster(false).flat_map(|(_, line)| &line.nodes);
             known.members = union(known.members.iter().chain(referred));
             let out_of_service = union(of_cluster(false).map(|(node, _)| node));
@@ -129,9 +129,9 @@ impl Roster {
             known.learned.retain(|node| contains_address(&members, node));
             known.members = members;
         }
-        // Once the cluster has reported its members, use a configured node only if it is in service. A configured node
-        // could be a former member, and its address would add a timeout to each request. Former members could also
-        // outnumber the nodes of a restored cluster, and the backup would then choose the wrong cluster.
+        // Once the real members are known, skip the configured nodes that are not in service, because they could be
+        // former members. Each would add a timeout to every request. Together they could also outnumber a restored
+        // cluster's nodes, and make the backup choose the wrong cluster.
         let given = asked.iter().zip(&answers).filter(|(node, answer)| {
             contains_address(&known.given, node)
                 && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
@@ -158,8 +158,8 @@ async fn query_membership(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer,
         .is_none_or(|status| status.out_of_service.is_none());
     let line = status.and_then(|status| {
         let mut line = NodesLine::of_status(status.cluster_id, &status.members)?;
-        // Ignore the member list if none of its addresses is among the addresses that were asked. If a cluster was
-        // copied to other machines, its status can still list the addresses of the original cluster.
+        // Ignore a member list that has none of the addresses that were queried. A cluster that was copied to other
+        // machines can still list its original addresses.
         let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
         if lists_itself && !line.nodes.iter().any(|member| contains_address(asked, member)) {
             line.nodes.clear();

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::output::warn;
 
-/// How fast a backup in a bucket is reread to check it: `(time between two reads, bytes per second)`. This makes 720
-/// requests and about 1 GB a day.
+/// How fast a backup in a bucket is reread to detect corruption: `(time between two reads, bytes per second)`. That
+/// amounts to 720 requests and about 1 GB a day.
 const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
 
 const FOLDER_PACE: (Duration, u64) = (CHECK_INTERVAL, 120_000);

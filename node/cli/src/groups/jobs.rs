@@ -77,7 +77,7 @@ pub(super) enum JobsAction {
             group = "chosen"
         )]
         offsets: Vec<u64>,
-        /// All retrying jobs. This also ends the deferrals of the group and its lanes
+        /// Select all retrying jobs. This also ends any wait that a `defer` has imposed on the group or its lanes
         #[arg(long, group = "chosen")]
         all: bool,
     },
@@ -102,7 +102,8 @@ pub(super) enum JobsAction {
         #[arg(long, value_parser = topic::key, allow_negative_numbers = true, group = "chosen")]
         key: Option<String>,
     },
-    /// Take a group off the list of what needs attention: lost and dead jobs until there are new ones, the rest for 24 hours
+    /// Take a group off the list of what needs attention. Lost and dead jobs stay hidden until there are new ones;
+    /// other problems stay hidden for 24 hours
     #[command(after_help = exit_codes!("if these harms are dismissed, and no others", "if not"))]
     Dismiss {
         #[command(flatten)]
@@ -132,10 +133,10 @@ pub(crate) struct Consumer {
     /// The queue, the group's topic, or the stream of a NATS consumer
     #[arg(value_parser = topic::topic_name)]
     topic: String,
-    /// The group, or else the NATS consumer of this name. A queue's group is the default
+    /// The name of a group, or of a NATS consumer if no group has this name. The default is the queue's group
     #[arg(default_value = QUEUE_GROUP)]
     pub(super) group: String,
-    /// The name means a NATS consumer, even if a group has the same name
+    /// Look for a NATS consumer of this name, even if a group has the same name
     #[arg(long)]
     nats: bool,
 }

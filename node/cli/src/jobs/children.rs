@@ -1,4 +1,5 @@
-//! `wiber jobs children`: lists the child jobs of one join, in the order that the parent job gave them.
+//! `wiber jobs children`: lists the child jobs that a job started in one `join` call, in the order in which it passed
+//! them.
 
 use anyhow::{Context as _, bail};
 use clap::Args;

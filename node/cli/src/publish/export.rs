@@ -35,9 +35,11 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
-/// Keeps an export from running for ever. If a topic keeps only the newest record of each key, the export also reads
-/// the records that are written while it runs. It gives up after reading `MAX_CATCH_UP_FACTOR` times as many records as
-/// the topic has. A small topic counts as having [`MIN_CATCH_UP_RECORDS`] records.
+/// An export gives up after reading this many times as many records as the topic has, counting at least
+/// [`MIN_CATCH_UP_RECORDS`] for the topic.
+///
+/// Without a limit it could run forever: in a topic that keeps only each key's newest record, it also reads the records
+/// written while it runs.
 const MAX_CATCH_UP_FACTOR: u64 = 4;
 const MIN_CATCH_UP_RECORDS: u64 = 100_000;
 

@@ -93,7 +93,7 @@ fn without_a_majority_the_error_starts_with_the_live_nodes_answer() {
         assert_eq!((code, out.as_str()), (Some(1), ""), "{words:?}");
         assert_eq!(errors, format!("wiber: {failed}: {reason}{hint}\n"), "{words:?}");
     }
-    // Write more lines than a pipe can hold. The write can finish only after the command has read some of them.
+    // Write more lines than a pipe can hold, so that the write returns only once the command has started reading.
     let mut publisher = Process::spawn(
         cluster
             .command(&["pub", "t", "--timeout", "1h"])

@@ -1,5 +1,5 @@
-//! A *trunk* is one connection that many tails share. When its node fails or falls behind, all its tails move to the next
-//! node together.
+//! A *trunk* is one connection that carries many subscriptions (*tails*). When its node fails or falls behind, they all
+//! move to the next node together.
 
 use std::{
     convert::Infallible,
@@ -85,8 +85,8 @@ impl From<ConnectionError> for LostConnection {
 async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
-    // When the trunk starts, try every node before reporting a connection failure to the tails. The first node was
-    // chosen only to spread the load, and the tails have not lost a connection yet.
+    // At the start, try every node before telling the subscriptions about a connection failure. The first node was
+    // chosen only to spread the load, and they have not lost a connection yet.
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));
@@ -112,8 +112,8 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>
         if began.elapsed() >= client.options.keepalive {
             backoff.reset();
         }
-        // If the connection that ended was to another node and lasted a while, go back to the trunk's first node. If
-        // trunks always moved on to the next node, a rolling restart would gather them all at one node.
+        // After a long-lived connection to another node ends, return to the first node. Always moving on to the next
+        // node would gather all connections at one node during a rolling restart.
         let is_away = node != first_node && began.elapsed() >= client.options.attempt_timeout * 3;
         node = better.unwrap_or_else(|| {
             client

@@ -45,9 +45,8 @@ async fn a_body_follows_its_line_and_each_rejection_is_an_error_of_its_own() {
     tokio::join!(script, calls);
 }
 
-/// An offset mismatch is not always final if the first attempt got no answer. That attempt can still arrive, and store
-/// the message once the topic reaches the expected offset. So the client keeps retrying, unless the topic is already
-/// past that offset.
+/// If an attempt got no answer, an offset mismatch on the retry is not final: the first attempt could still arrive and
+/// succeed. So the client keeps retrying until the topic is past the expected offset.
 #[tokio::test]
 async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_beyond_the_expected_offset() {
     let node = FakeNode::start("n1").await;

@@ -316,9 +316,8 @@ impl Counters {
         }
     }
 
-    /// Returns the names of the counters that are zero. The scenarios `steps` and `pairs` have their own counters, so
-    /// if `scenario` names one of them, only its counters are checked. With `None`, only the counters that belong to
-    /// neither are checked.
+    /// Returns the names of the counters that are zero. With a `scenario` (`steps` or `pairs`), checks only that
+    /// scenario's counters. With `None`, checks all the others.
     pub fn zero_counter_names(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())

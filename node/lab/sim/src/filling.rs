@@ -29,9 +29,9 @@ const REFUSALS_UNTIL_FULL: u32 = 24;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FillCause {
     Messages,
-    /// Messages fill the disks, and the disks of the first nodes are half as large as the rest.
+    /// Messages fill the disks. Some nodes' disks are half as large as the others'.
     MessagesOnUnequalDisks,
-    /// The log grows on large disks, and then another program takes all free space.
+    /// The disks are large. After the log has grown, another program takes all their free space.
     OtherProgram,
 }
 

@@ -78,8 +78,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause)
         }
         StuckCause::CutOff => {
             world.count(Count::FollowerCutOff);
-            // Cut the follower off three times, each time for longer than the acknowledgement timeout. Usually the link
-            // is back before the follower has handed back the deliveries that the leader assigned to it.
+            // Cut the follower off three times, each time for longer than the acknowledgement timeout. The link usually
+            // returns while messages are still assigned to the follower for delivery.
             for _ in 0..3 {
                 cut_off(cluster, host).await;
                 sleep(dice.duration_between(200, 600)).await;

@@ -17,8 +17,8 @@ use super::{
 use crate::numbers::format_count;
 
 const KEYS: u64 = 10_000;
-/// The number of consumer groups that each have to skip the jobs waiting behind one locked key. If a group's state
-/// grows with the number of those jobs, several groups make the growth large enough to show in the nodes' memory use.
+/// How many consumer groups have jobs waiting behind one locked key. Using several groups makes any memory cost per
+/// waiting job large enough to measure.
 const BLOCKED_GROUPS: u32 = 20;
 /// Maximum number of connections that create groups at the same time.
 const CREATORS: u64 = 50;

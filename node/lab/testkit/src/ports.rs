@@ -9,14 +9,15 @@ use std::net::{TcpListener, UdpSocket};
 /// The largest number of nodes in one block.
 const MAX_NODES: u16 = 10;
 
-/// Each range of 2,000 ports has 20 blocks. No port belongs to two blocks, even if the derived ports (+100, +200,
-/// +1000) are counted. In each range, the ports 0 to 299 and 1000 to 1299 are left for the browser tests.
+/// The ranges of 2,000 ports that the tests use. Each has 20 blocks of ports. Blocks never overlap, even with the ports
+/// that a node derives by adding 100, 200 or 1000. Ports 0 to 299 and 1000 to 1299 of each range are left for the
+/// browser tests.
 const RANGE_INDEXES: std::ops::Range<u16> = 5..16;
 const PORTS_PER_RANGE: u16 = 2000;
 const BLOCK_START_OFFSETS: [u16; 2] = [300, 600];
 const BLOCKS_PER_START: u16 = 10;
-/// The offset from a block's first port to the UDP port that locks the block. That port lies outside all blocks,
-/// because `wiber up` binds its own ports for UDP, too.
+/// A block of ports is reserved by binding the UDP port this far above its first port. That port must be outside every
+/// block, because `wiber up` uses a block's ports for UDP too.
 const LOCK_OFFSET: u16 = 1100;
 
 /// A reserved block of ports: the client ports `first..first + MAX_NODES` and the ports derived from them. Dropping

@@ -42,8 +42,7 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// A `String` of at most this many bytes. Encoded as its length, followed by the bytes.
     Text(usize),
-    /// `Option<String>`, a pattern of keys; encoded like a text. In a change, the value `None` is written as
-    /// [`ALL_KEYS`].
+    /// `Option<String>`, a pattern of keys; encoded like a text. A request sets it to `None` by passing [`ALL_KEYS`].
     Keys,
     /// A [`Share`]. Encoded as a varint, in thousandths.
     Share,

@@ -24,8 +24,8 @@ pub struct ConfigurationStatus {
     pub is_new: bool,
     /// The keys in which the files differ, at most [`STATUS_DIFFERENCES`].
     pub differences: Vec<Difference>,
-    /// The number of keys for which this node's file differs from the most common value. A wrong `cluster_id` counts,
-    /// too.
+    /// The number of configuration keys whose value on this node differs from the most common value among the members.
+    /// A wrong `cluster_id` counts too.
     pub own_differences: u64,
     /// The members whose files are unknown, because they do not answer or run an older version.
     pub not_compared: Vec<String>,

@@ -7,8 +7,8 @@ pub struct Timing {
     pub life: Life,
     /// When a schedule is next due, as cluster time in microseconds since the Unix epoch.
     ///
-    /// Two kinds of message have it: the message that defines the schedule (`fulfils` is `None`), and each run of the
-    /// schedule (`fulfils` is set).
+    /// It is set on the message that defines the schedule, and on each message that the schedule publishes. Only the
+    /// latter have `fulfils` set.
     pub due_us: Option<i64>,
     /// If set, storing this message also deletes the schedule on the given subject.
     pub ends_schedule: Option<String>,
@@ -37,8 +37,8 @@ pub enum LeaderTaskKind {
     Advisory,
 }
 
-/// Names the task of the leader that this message completes: publishing a scheduled message, a delete marker or an
-/// advisory. The message is refused if its stream no longer has that task pending.
+/// Identifies the pending task that the leader completes by publishing this message. The message is a scheduled
+/// message, a delete marker or an advisory. It is refused if the task is no longer pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
     pub kind: LeaderTaskKind,

@@ -1,5 +1,5 @@
-"""Keeps the password out of all logs and errors. Sends it unencrypted only if the node has no TLS or is on
-loopback.
+"""The login. The password never appears in logs or errors. It is sent unencrypted only to a node without TLS or on
+a loopback address.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ async def open_plain(connect: Callable[[str], Awaitable[Streams]], host: str, lo
     if answer.startswith(b"ERR unauthorized") and not is_needed:
         raise Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA")
     if not is_needed:
-        # The node accepts this machine without a login. Find out whether a login is possible anyway, because it
-        # restricts the client to its user's rights. This probe sends the user's name without the password.
+        # The node does not require a login here. Find out whether it accepts one, because a login restricts the client
+        # to its user's rights. The probe sends only the user's name, not the password.
         answer = await _answer(await connect(peer), b" ".join(login.split()[:2]) + b"\n")
         if answer.startswith(b"ERR unknown"):
             raise Denied("unauthorized: this node has no users")

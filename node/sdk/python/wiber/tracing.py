@@ -27,8 +27,8 @@ def _is_installed() -> bool:
 def headers() -> dict[str, str]:
     """Returns the `traceparent` and `tracestate` headers of the current span.
 
-    Other tracing headers are omitted: a message that is sent again counts as a duplicate only if its headers
-    match the original's, and only these two may differ.
+    Other tracing headers are omitted, because they would break deduplication: a resent message may differ from
+    the original only in these two headers.
     """
     found: dict[str, str] = {}
     if _is_installed():
@@ -142,8 +142,8 @@ def suppressed() -> Iterator[None]:
         if _is_installed() and _has_provider():
             from opentelemetry import context, trace
 
-            # Set both the suppression key and an unsampled parent: some instrumentations ignore the key, and some
-            # samplers ignore the parent.
+            # Turn tracing off in two ways, because some instrumentations ignore `suppress_instrumentation`, and some
+            # samplers ignore an unsampled parent span.
             parent = trace.set_span_in_context(trace.NonRecordingSpan(trace.SpanContext(1, 1, is_remote=False)))
             stack.callback(context.detach, context.attach(context.set_value("suppress_instrumentation", True, parent)))
         yield

@@ -163,8 +163,8 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Returns the child jobs of one of this job's `join` calls. The argument is the name that was given to that call.
-   * Returns `undefined` if the job is unknown or has not made the call yet.
+   * Returns the child jobs that this job started in a `join` call, given that call's name. Returns `undefined` if
+   * the job is unknown or has not made the call yet.
    */
   async children(join: string): Promise<Children | undefined> {
     const name = required(stepName(join), "a name");

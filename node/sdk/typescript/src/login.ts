@@ -5,7 +5,7 @@ import { clearInterval, events, net, setInterval } from "./builtins.js";
 import { Denied } from "./errors.js";
 import { log } from "./log.js";
 
-/** A timeout is counted in ticks, as in `connection.ts`, so that a blocked event loop is not blamed on the node. */
+/** Timeouts count timer ticks instead of elapsed time, so that a blocked event loop is not blamed on the node. */
 const [TICK_MS, MAX_SILENT_TICKS] = [250, 8];
 const MAX_ANSWER_LENGTH = 1 << 20;
 /** `TLS_START` is an empty TLS record. A node without TLS answers it with the alert `NO_TLS`. */
@@ -58,8 +58,8 @@ export async function openPlain(host: string, port: number, login: string): Prom
   if (first.startsWith("ERR unauthorized") && !isNeeded)
     throw new Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA");
   if (!isNeeded) {
-    // The node accepts this machine without a login. Still check whether a login is possible, because logging in limits
-    // the client to its user's rights. This probe sends the user's name without the password.
+    // The node does not require a login here. Find out whether it accepts one, because a login restricts the client to
+    // its user's rights. The probe sends only the user's name, not the password.
     const answer = await ask(`${login.split(" ", 2).join(" ")}\n`);
     if (answer.startsWith("ERR unknown")) throw new Denied("unauthorized: this node has no users");
     if (!/^(ERR unauthorized: wrong user|OK authenticated)/.test(answer))

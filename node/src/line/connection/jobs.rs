@@ -1,5 +1,5 @@
-//! Handles the commands that write single jobs. Each extends a base command, which is a variant of `Command`. For
-//! example, `ENQUEUE` extends `PUBLISH`. A job command is ordered and batched like its base command.
+//! Handles the commands that write single jobs. Each is ordered and batched like a similar variant of `Command`:
+//! `ENQUEUE`, for example, is treated like `PUBLISH`.
 
 use wiber_broker::Finish;
 use wiber_protocol::{
@@ -86,9 +86,8 @@ impl Reader<'_> {
             Err(wrong) if has_verb("FAIL") => {
                 return continue_if_sent(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
-            // Close the connection after an invalid job command, except for `FAIL` above. A `DONE` or a `STEP` can be
-            // followed by messages that belong to it. If the node read on, it would store those messages as separate
-            // publishes.
+            // Close the connection, because an invalid `DONE` or `STEP` can be followed by messages that belong to it.
+            // If the node read on, it would store them as separate publishes.
             Err(wrong) => return Box::pin(self.close_with_error(wrong.error)).await,
             Ok(write) => write,
         };
@@ -157,8 +156,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Handles a `DONE` after the job's result has been read. `finish` is `Err` with the error line if the `DONE` was
-    /// refused. `with` is the number of messages that follow the command.
+    /// Handles a `DONE` command once the job's result has been read. If the command was refused, `finish` holds the
+    /// error line. `with` is the number of messages that follow the command.
     pub(super) async fn handle_done(
         &mut self,
         finish: Result<Finish, Vec<u8>>,

@@ -1,9 +1,8 @@
-//! Submits the records of one connection in order, and answers its records and requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements. Later messages and acknowledgements wait for the
-//! request (`order.rs`).
+//! Handles the records and API requests of one connection in order. A request sees the effect of the client's earlier
+//! messages and acknowledgements, and later ones wait for the request (`order.rs`).
 //!
-//! A *step* is one queued item: a batch of records, or an API request. The pipeline's task outlives the connection, so
-//! it still submits the queued steps after the client has disconnected.
+//! Each queued item, a batch of records or an API request, is called a *step*. Queued steps are still submitted after
+//! the client has disconnected.
 
 mod intake;
 mod order;
@@ -102,8 +101,8 @@ async fn submit(
 }
 
 async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Receiver<StartedRequest>) {
-    // Cache the last fetched `Streams`, because each fetch needs a confirmation from the leader. A request can reuse
-    // the cached value if the request was already queued before the fetch.
+    // Cache `Streams`, because fetching it needs a confirmation from the leader. The cached value is fresh enough for
+    // every request that was queued before the fetch.
     let mut known: Option<Streams> = None;
     while let Some(step) = waiting.recv().await {
         yield_if_slice_used().await;

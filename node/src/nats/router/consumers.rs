@@ -95,12 +95,11 @@ impl Router {
             || (queue.is_empty() && self.stored.literal(subject).is_some())
     }
 
-    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` if another node must do the delivering.
+    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` if another node must deliver.
     ///
-    /// With a queue group, each node delivers to its own members of the group.
-    ///
-    /// Without one, every subscriber must receive every message. So if the consumer exists on all nodes (`is_shared`),
-    /// only one node delivers, to keep the messages in order.
+    /// With a NATS queue group, each node delivers to the members that are connected to it. Without a queue group,
+    /// every subscriber must get every message in order. So only one node delivers, even if the consumer exists on all
+    /// nodes (`is_shared`).
     pub(in crate::nats) fn backlog_of_push(
         &self,
         subject: &str,

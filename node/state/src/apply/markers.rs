@@ -1,7 +1,7 @@
-//! Deletes read markers together with their conversation. Otherwise the two participants' names, which are part of a
-//! marker's key, would stay stored after the conversation was deleted.
+//! When a conversation is deleted, deletes its read markers too. Otherwise the markers' keys would keep the two
+//! participants' names on disk.
 //!
-//! Markers exist only from log format 6 on, so these rules change nothing in an older format.
+//! Markers exist only from log format 6 on, so older formats are not affected.
 
 use wiber_protocol::{
     conversation::{MARKERS_TOPIC, marked_side, marker_key},

@@ -1,5 +1,5 @@
-//! Applies changes to streams and their consumers. Also updates the affected topics, and the deletions that are still
-//! in progress there (sweeps).
+//! Applies changes to streams and their consumers. Also updates the streams' topics, including any deletions still in
+//! progress in them.
 
 use std::sync::Arc;
 
@@ -88,7 +88,8 @@ impl State {
             self.topics
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
             if self.format.at_least(4) && first_offset > 1 {
-                // Restart the groups' counts, so that the offsets below `first_offset` do not count as deleted jobs.
+                // Reset the groups' counts, so that the unused offsets below `first_offset` do not count as deleted
+                // jobs.
                 self.restart_groups(name);
             }
             return Ok(());
@@ -193,8 +194,8 @@ impl State {
                     StreamRefusal::Outdated,
                 )?;
                 self.consumers.reset(&key, *offset, env);
-                // After a reset, look for messages that no consumer needs any more. Skip this if the reset goes past
-                // the end of the stream: that is probably a mistake, and must not cause messages to be deleted.
+                // After a reset, check for messages that can now be deleted. Do not check if the reset goes past the
+                // end of the stream, because that is probably a mistake.
                 *offset <= self.topics.next_offset(&key.topic)
             }
             ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,
@@ -223,8 +224,8 @@ impl State {
         Ok(())
     }
 
-    /// Deletes the messages at `offsets` that the consumer `key` has finished, if the stream's retention policy
-    /// requires that.
+    /// Called when the consumer `key` has finished the messages at `offsets`. Deletes them if the stream's retention
+    /// policy says so.
     pub(super) fn delete_consumed(&mut self, key: &Key, offsets: &[u64]) {
         if !self
             .streams

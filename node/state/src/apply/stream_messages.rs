@@ -16,8 +16,8 @@ use crate::{
     topic::{Keys, Purge, WorkBudget},
 };
 
-/// Maximum number of keys that a wildcard may match, in a rollup or in the subject of an expected-sequence check. The
-/// limit bounds the time to apply one message.
+/// Maximum number of keys that a wildcard in one message may match. This bounds the time to apply the message.
+/// Wildcards occur when a message replaces earlier ones (a rollup) or expects a last sequence number.
 pub const MAX_WILDCARD_KEYS: usize = 1_024;
 /// A rollup (a message that replaces earlier messages) up to this size is accepted even if the stream is full. NATS
 /// clients purge a key of a key-value bucket with a small rollup, and that must work in a full bucket.
@@ -117,9 +117,8 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // Messages that the leader generates itself are exempt from the limit on records with a key or a time to
-            // live. They do not raise that count: each replaces an expired message, or the message that defined a
-            // schedule.
+            // Do not apply the limit on records with a key or a time to live to the leader's own messages. Each of
+            // these replaces an expired message or a schedule's definition, so the count does not rise.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {
@@ -214,8 +213,8 @@ fn is_too_wide(topic: &Topic, subjects: &Pattern) -> bool {
     keys.nth(MAX_WILDCARD_KEYS).is_some()
 }
 
-/// Returns whether a full topic can accept a rollup, a message that replaces earlier messages. It can if the topic then
-/// stays within `max_bytes`, or at least does not grow much.
+/// Returns whether a full topic can accept a rollup (a message that replaces earlier messages). A rollup fits if it
+/// leaves the topic within `max_bytes`, or adds only a little to its size.
 fn rollup_fits(record: &Record, message: &StreamMessage, topic: &Topic) -> bool {
     let (bytes, key) = (record.stored_bytes() as u64, record.extras().key.as_deref());
     let newest = key

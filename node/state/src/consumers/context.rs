@@ -20,7 +20,7 @@ impl Now {
     }
 }
 
-/// The inputs for one change of one consumer, and the list of members that the change wakes.
+/// The context for changing one consumer. It also collects the group members to wake afterwards.
 pub(crate) struct Context<'a> {
     pub source: RecordSource<'a>,
     /// The replicated clock. All deadlines use this clock, which pauses while the cluster is down.
@@ -29,8 +29,8 @@ pub(crate) struct Context<'a> {
     pub date_ms: u64,
     pub log_index: u64,
     pub room: SharedCapacity,
-    /// Whether the consumer is a queue's group that stores details about each job (a card: its id, attempts, steps and
-    /// end).
+    /// Whether the consumer is a queue's group that stores a *card* for each job: the job's id, attempts, steps and
+    /// outcome.
     pub has_cards: bool,
     /// The tokens of the members to wake after the entry, for example because they have received jobs.
     pub woken: &'a mut Vec<u64>,
@@ -56,8 +56,8 @@ impl<'a> RecordSource<'a> {
             .or_else(|| self.dead?.record_size(copy?))
     }
 
-    /// Returns whether a job whose record is gone counts as lost or as purged. `copy` is the offset of the job's copy
-    /// in the dead-letter topic, if it had one. That copy must be gone too.
+    /// Returns why a job's record is gone: the job was either lost or purged. If the job had a dead letter, `copy` is
+    /// its offset. Call this only if the dead letter is gone too.
     pub(crate) fn deletion_reason(self, offset: u64, copy: Option<u64>) -> EndReason {
         let state = match copy {
             Some(copy) => self

@@ -1,10 +1,9 @@
-//! A compact hash index that finds a job's stored state (its *card*) by the job's id. It returns the card's position,
-//! called a *slot*. A delayed job moves to another slot when its delay ends, so it is also indexed by its serial
-//! number, which never changes.
+//! A compact hash index from a job's id to the position (*slot*) of its stored state (*card*). A delayed job moves when
+//! its delay ends, so it is also indexed by its serial number, which never changes.
 //!
-//! An entry has only eight bytes: a part of the hash, and the low bits of the slot. A lookup can therefore return false
-//! matches, and the caller must compare each candidate with its card. The hashes differ between nodes, so decisions
-//! must not depend on the order of the candidates.
+//! An entry has only eight bytes: part of the hash, and the low bits of the position. So a lookup can return false
+//! matches, and the caller must check each one. The order of the matches differs between nodes, so no decision may
+//! depend on it.
 
 use std::hash::{BuildHasher, Hash};
 

@@ -1,5 +1,5 @@
-//! Tracks the *copies*: streams that are imported from another NATS server. An import runs in one or more *passes*. As
-//! soon as a client publishes to a copy, the copy becomes an ordinary stream.
+//! Tracks the streams that are imported from another NATS server, called *copies*. An import can run several times;
+//! each run is a *pass*. A copy becomes an ordinary stream as soon as a client publishes to it.
 
 use std::sync::Arc;
 

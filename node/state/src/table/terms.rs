@@ -35,7 +35,7 @@ impl DeliveryTerms {
         })
     }
 
-    /// Encodes the terms as `8 * max_attempts + (priority mod 5)`. [`Self::NONE`] becomes 0.
+    /// Encodes the priority and the attempt limit as `8 * max_attempts + (priority mod 5)`. [`Self::NONE`] becomes 0.
     pub(crate) fn to_number(self) -> u64 {
         u64::from(self.max_attempts.map_or(0, NonZeroU32::get)) << 3
             | u64::from(self.priority.rem_euclid(5).cast_unsigned())

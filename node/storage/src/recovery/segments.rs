@@ -103,11 +103,11 @@ impl Examiner<'_> {
             }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
             let scanned = scanned.map_err(io_error_mapper("read", window.path()))?;
-            // A segment is flushed before the next segment is created. So this segment must contain all entries up to
-            // the start of the next segment, even if the next segment is torn.
+            // This segment must reach the start of the next one, even if a crash left the next one incomplete. A
+            // segment is always flushed before its successor is created.
             //
-            // The exception is a torn segment that begins at the log's start. In that case the crash happened while the
-            // log was being emptied, and the old entries are not needed.
+            // Exception: if the incomplete segment begins at the log's start, the crash happened while the log was
+            // being emptied. The old entries are then not needed.
             let torn = torn
                 .map(|torn| torn.base)
                 .filter(|base| *base != self.start.first_index);
@@ -217,8 +217,8 @@ impl Examiner<'_> {
 
     /// Checks that no flushed entry is missing from a segment.
     ///
-    /// An entry is known to be flushed if its index is below the `flushed_end` of a later frame. So is every entry
-    /// below `next`, where the next segment begins.
+    /// An entry must have been flushed if its index is below either of these: the `flushed_end` of a later frame, or
+    /// `next`, the first index of the next segment.
     fn check_end(
         &self,
         segment: &Segment,

@@ -106,7 +106,7 @@ impl Audit {
         }
     }
 
-    /// Logs how many refusals were left out of the log, and resets the limits for the next period.
+    /// Logs the number of refused requests that got no line of their own, and resets the counts for the next period.
     pub fn end_period(&self) {
         let Refusals { by_client, of_others } = std::mem::take(&mut *self.refusals());
         for ((user, role, from), count) in by_client {
@@ -225,8 +225,8 @@ fn is_secret(name: &str, value: &Value) -> bool {
     let is_named = |part| SECRET_NAMES.split(' ').any(|secret| secret == part);
     match value {
         _ if name.split(['[', ']']).any(is_named) => true,
-        // A `kind` is safe to log only if it is a `FaultKind`. Any other `kind` contains the text of a job's error, so
-        // treat it as secret.
+        // A field named `kind` is safe to log only if it holds a `FaultKind`. Otherwise it holds text from a job's
+        // error, which is secret.
         _ if name == "kind" => FaultKind::deserialize(value).is_err(),
         Value::Object(inner) => inner.iter().any(|(name, value)| is_secret(name, value)),
         Value::Array(items) => items.iter().any(|item| is_secret(name, item)),

@@ -327,8 +327,8 @@ fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
     let mut cluster = Cluster::start(1);
     let (mut conn, text) = (cluster.conn(0), "x".repeat(1_000_000));
     publish(&cluster, 0, 70_000, 1);
-    // Publish enough that the index extends 64 entries beyond the log's first segment. Only then does a starting node
-    // skip checking that segment.
+    // A starting node skips checking the log's first segment only if the index covers 64 entries beyond it. Publish
+    // enough for that.
     for n in 0..140 {
         assert!(conn.ask(&format!("PUB large {text}")).starts_with("OK "));
         publish(&cluster, 0, n, 1);

@@ -1,4 +1,5 @@
-//! Gathers the frames that are ready for a socket: first the mailbox, then the records of each subscription in turn.
+//! Collects the frames to send on a socket: first the items in the session's mailbox, then the records of each
+//! subscription in turn.
 
 use std::{
     sync::Arc,
@@ -98,8 +99,8 @@ impl Session {
                         PushEvent::Subscribe(position),
                     )))
                 }
-                // Report any other outcome as a loss. The client then reconnects, and gets the real reason at that
-                // time.
+                // Report any other outcome as `StopReason::Loss`. That makes the client reconnect, and it then learns
+                // the real reason.
                 _ => Err(StopReason::Loss),
             }),
         }

@@ -106,8 +106,8 @@ impl Store {
         }))
     }
 
-    /// Reads a page of history. `epoch` is the epoch of the offset in `start`, and must match the topic's current
-    /// epoch. An empty `epoch` skips this check.
+    /// Reads a page of history. Fails if the offset in `start` comes from another `epoch` than the topic's current one.
+    /// An empty `epoch` skips this check.
     pub(crate) async fn history(
         &self,
         user: &User,
@@ -213,14 +213,13 @@ impl Store {
         }
     }
 
-    /// Reads an up-to-date page.
+    /// Reads an up-to-date page, with a cheap local read if possible.
     ///
-    /// First gets the topic's offset range with a strong read, which concurrent users share. Then reads the page with a
-    /// local read, which is usually enough. If that page is behind the offset range or fails `has_start`, reads it
-    /// again with a strong read.
+    /// A strong read, shared between concurrent users, first gets the topic's offset range. If the locally read page is
+    /// behind that range, or fails `has_start`, it is read again with a strong read.
     ///
-    /// `has_start` checks whether the topic still has the client's position. The position counts as lost only if this
-    /// check also fails after the strong read.
+    /// `has_start` checks that the topic still has the client's position. The position counts as lost only if the
+    /// strong read fails this check too.
     async fn read_current(
         &self,
         user: &User,

@@ -70,10 +70,9 @@ async fn watch_member(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // A failed comparison is normally retried after `RETRY_PAUSE`. Wait the longer `INTERVAL` instead while the
-        // member's disk hangs, or while a node with a new data folder runs at the member's address. Both states can
-        // last for days. On a slow link, quick retries would also use bandwidth that the new node needs to copy the
-        // log.
+        // Retry a failed comparison less often while the member's disk hangs, or while a node with a new data folder
+        // runs at its address. Both states can last for days. On a slow link, quick retries would also take bandwidth
+        // from the new node as it copies the log.
         let is_replaced = || {
             let found = link
                 .connected()
@@ -321,7 +320,8 @@ async fn watch_verdict(replica: &Replica) {
     }
 }
 
-/// Decides whether this node may serve clients, and logs why. It may not if `standing` is `Outvoted` or `Undecided`.
+/// Takes this node out of service if `standing` is `Outvoted` or `Undecided`, and otherwise lets it serve clients. Logs
+/// the reason.
 async fn apply_verdict(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {

@@ -83,8 +83,8 @@ async fn report_receive_progress(
         else {
             continue;
         };
-        // The leader's heartbeats are queued behind its large request, so the arriving data counts as contact with the
-        // leader.
+        // Count the arriving data as a sign of life from the leader, because its heartbeats are stuck behind this large
+        // request.
         if let Some(replica) = server.replica.get()
             && replica.raft.state(|state| state.leader()) == Some(first.from)
         {
@@ -150,8 +150,8 @@ async fn read_requests(
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
-        // Store the newest log format that the peer supports, as stated in its hello. Store it again on each `History`
-        // request, because broken connections can make this node wrongly conclude that the peer runs an older version.
+        // Remember the newest log format that the peer supports, from its `Hello`. Repeat that on each `History`
+        // request, because broken connections can make this node mistake the peer for an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.record_max_format(header.from, max);
         }
@@ -234,8 +234,8 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
     None
 }
 
-/// Returns whether the request must skip its normal handler because this node's disk hangs. The handler could block on
-/// the disk, or its answer could make this node look like a working member to the sender.
+/// Returns whether to skip the request's normal handler because this node's disk hangs. The handler could block on the
+/// disk, or its answer could make the sender believe that this node works.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;

@@ -12,8 +12,8 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-/// Returns random extras that make a record either a message or an operation of the stream `name`. If the stream does
-/// not exist, the result is always an operation.
+/// Returns random `Extras` that turn a record into either a message in the stream `name`, or an operation on that
+/// stream. If the stream does not exist, it is always an operation.
 pub(super) fn random_extras(rng: &mut StdRng, state: &State, name: &str) -> Extras {
     if state.streams.get(name).is_none() || rng.random_ratio(1, 2) {
         return Extras {

@@ -88,9 +88,8 @@ impl Replica {
             let within = move || {
                 let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
-                // If `entry` is the segment's last entry, it could be wrong: `entry_after` also returns that entry when
-                // the segment has no record newer than `lamport`. Return `None` then, so that the code below searches
-                // all segments.
+                // Do not trust the result if it is the segment's last entry, because `entry_after` also returns that
+                // entry when it finds nothing. With `None`, the code below searches all segments.
                 Ok::<_, io::Error>(tables.entry_note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {

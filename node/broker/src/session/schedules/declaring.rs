@@ -105,8 +105,8 @@ impl Session {
     }
 }
 
-/// Finds the existing schedule, if any, that declaring `name` would replace. Returns `(name within the topic, that
-/// schedule)`. A schedule of another queue is never replaced.
+/// Finds the schedule that declaring `name` would replace. Returns the name to use within the topic, and that schedule
+/// if it exists. Another queue's schedule is never replaced.
 fn find_replaced_schedule<'a>(
     state: &State,
     owner: ScheduleOwner,
@@ -129,10 +129,10 @@ fn find_replaced_schedule<'a>(
     })
 }
 
-/// Rewrites the cron expression in `times` into a form that older releases can parse. A node might be downgraded and
-/// then become the leader.
+/// Rewrites the cron expression in `times` so that older releases can parse it, because a downgraded node might become
+/// the leader. Fails if that is impossible.
 ///
-/// Fails if there is no such form, unless the log format is new enough for the original expression.
+/// No rewrite is needed once the log format supports the original expression.
 fn rewrite_for_older_releases(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
     let Times::Cron { expression, zone } = times else {
         return Ok(());

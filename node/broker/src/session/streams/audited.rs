@@ -1,6 +1,6 @@
-//! The operations that a port calls to change streams and consumers. Each operation writes an audit line, unless it
-//! changes nothing or concerns a temporary consumer. They wrap methods that write no audit line. Those methods are
-//! private to the parent module, so a port cannot bypass the audit.
+//! The operations through which clients change streams and consumers. Each writes an audit line, unless it changes
+//! nothing or concerns a temporary consumer. The unaudited methods that they wrap are private to the parent module, so
+//! that callers cannot bypass the audit.
 
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{read::standing::FreshnessCheck, replica::Replica};
 
-/// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If the checks keep failing
-/// for equally long, the node disconnects its NATS clients.
+/// After a check confirms that this node keeps up with the leader, the result is trusted for this many times
+/// [`crate::Timings::read_index`]. If the checks keep failing for that long, the node disconnects its NATS clients.
 const VALIDITY_IN_TIMEOUTS: u32 = 2;
 
 #[derive(Default)]
@@ -56,8 +56,8 @@ impl NodeFreshness {
 
     /// Waits until this node must disconnect its NATS clients.
     ///
-    /// Waiting here also turns on the periodic check that this node is up to date. Without a waiting caller, that check
-    /// runs only while the node is behind.
+    /// While a caller waits here, the node regularly checks that it keeps up with the leader. Otherwise it checks only
+    /// while it is known to be behind.
     pub async fn await_refusal(&self) {
         let mut refusal = self.refusal.subscribe();
         self.has_client.notify_one();
@@ -124,10 +124,8 @@ impl NodeFreshness {
     }
 }
 
-/// Returns whether clients can find a working NATS port on another node. That is so in either of these cases:
-///
-/// - The leader has a NATS port.
-/// - Every majority of voters that can be formed without this node includes a node with a NATS port.
+/// Returns whether clients can find a working NATS port on another node. They can if the leader has one, or if the
+/// other voters without one are too few to form a majority.
 fn is_served_elsewhere(replica: &Replica, leader: &str, has_port: impl Fn(&str) -> bool) -> bool {
     let voters = replica.voters();
     let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));

@@ -1,7 +1,7 @@
-//! Starts and cancels an *erasure*, which removes deleted records from the disks. It forces cleaning to copy the live
-//! records and delete the whole log up to an entry.
+//! Starts and cancels an *erasure*, which removes deleted records from the disks. Log cleaning first copies the records
+//! that are still needed, and then deletes the old part of the log.
 //!
-//! The copies go into space that the members have reserved for cleaning, so an erasure cannot fill a disk.
+//! The copies use disk space that is reserved for cleaning, so an erasure cannot fill a disk.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -35,8 +35,8 @@ pub enum Cancelled {
     /// No erasure was in progress.
     Nothing,
     ForGood,
-    /// The cancellation is stored only in this leader's memory, so another leader would continue the erasure. Log
-    /// formats before 4 cannot replicate a cancellation.
+    /// Only this leader knows of the cancellation, so the next leader would continue the erasure. That is the case
+    /// before log format 4, when the log cannot record a cancellation.
     ByThisLeader,
 }
 

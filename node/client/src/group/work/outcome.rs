@@ -92,8 +92,8 @@ impl JobFailure {
         self
     }
 
-    /// Blames the error on child jobs. `name` is the name of the step that waited for them. From log format 6 on,
-    /// retrying the job then also reruns those children that have no result.
+    /// Marks the error as caused by child jobs. `name` identifies the step that waited for them. From log format 6 on,
+    /// a retry of the job then also reruns the children that have no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
@@ -115,9 +115,9 @@ impl JobFailure {
 impl Group {
     /// Like [`Self::finish`], but also stores the job's result.
     ///
-    /// Below log format 5, or in a group that is not a queue, the result cannot be stored with the job. It is then
-    /// stored as the message `older`, which you get from [`Publish::result_of`]. If that message is needed and `older`
-    /// is `None`, the call is refused, and the receipt stays valid.
+    /// Only a queue can store the result with the job, and only from log format 5 on. Otherwise the fallback message
+    /// `older` is published instead; build it with [`Publish::result_of`]. If the fallback is needed but is `None`, the
+    /// call is refused and the receipt stays valid.
     pub async fn done(
         &self,
         receipt: &str,
@@ -182,8 +182,8 @@ impl Group {
         }
     }
 
-    /// Like [`Self::nack`] or [`Self::reject`], with a longer error and its kind. Below log format 5, and in a group that is no
-    /// queue, only the last 1,024 bytes of the error are kept.
+    /// Like [`Self::nack`] or [`Self::reject`], but takes a longer error text and the error's kind. Only the text's
+    /// last 1,024 bytes are kept if the group is not a queue's, or if the log format is below 5.
     pub async fn fail(&self, receipt: &str, failure: &JobFailure) -> Result<(), WorkError> {
         let mut fail = FailCommand {
             queue: self.topic.to_string(),

@@ -1,5 +1,5 @@
-//! A queue is a topic whose jobs are removed when they are done, plus its group `workers` with safe defaults. Queues need
-//! log format 4.
+//! A queue consists of a topic and its consumer group `workers`. The topic removes jobs when they are done, and the
+//! group has safe defaults. Queues need log format 4.
 
 use std::{
     sync::{
@@ -53,9 +53,9 @@ impl Client {
         }
     }
 
-    /// Creates a queue, or changes the settings that are set in `changes`. The `manage` right is needed only if the
-    /// declaration changes something. If the topic already exists, it keeps its settings, and [`Queue::notice`] reports
-    /// that.
+    /// Creates a queue, or updates it with the settings given in `changes`. The `manage` right is needed only if this
+    /// changes something. If a topic of that name already exists, it keeps its settings, and [`Queue::notice`] warns if
+    /// it keeps done jobs.
     pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, WorkError> {
         self.group(name, QUEUE_GROUP).declare(changes, None).await
     }
@@ -130,7 +130,8 @@ impl QueueHandle {
         }
     }
 
-    /// Sets how long a declaration and each request of [`Self::group`] is retried, like [`Group::deadline`].
+    /// Sets how long to keep retrying a request, like [`Group::deadline`]. Applies to declaring the queue, and to the
+    /// requests of [`Self::group`].
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         Self {
@@ -203,9 +204,8 @@ impl QueueHandle {
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
         let id = job.id_or_new(client);
-        // If the job has the header that asks for a result, publish it as a plain message instead of enqueuing it.
-        // Programs that set this header expect the result in `results.<queue>`, and only the results of plain messages
-        // go there.
+        // Publish a job as a plain message if a header asks to keep its result. Programs that set this header expect
+        // the result in `results.<queue>`, which receives only the results of plain messages.
         if keep_result_ms(&job.headers).is_some() {
             // Ignore a failed lookup of the queue, because the publish below retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
@@ -246,11 +246,11 @@ impl QueueHandle {
         Ok(())
     }
 
-    /// Declares a queue after a lookup did not find it. If this handle has declared the queue before, ignores a
-    /// rejection, because the queue probably exists.
+    /// Declares a queue that a lookup did not find. Ignores a rejection if this handle has declared the queue before,
+    /// because the queue then probably exists.
     ///
-    /// This matters to a user who only has the right to publish. That user cannot list queues, so the lookup misses a
-    /// queue that exists. Declaring it again is then rejected if an operator has changed its settings.
+    /// That happens to a user who may only publish. The lookup misses the queue because the user cannot list queues.
+    /// The declaration is then rejected if an operator has changed the queue's settings.
     pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
         match self.declare_for_jobs(until).await {
             Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {

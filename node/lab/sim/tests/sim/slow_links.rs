@@ -65,9 +65,9 @@ fn message_count(host: &Host) -> Option<u64> {
     Some(host.replica()?.state().topics.high_watermark("t"))
 }
 
-/// Tests how a node catches up over a slow link. The node stores `count` messages of `bytes` each, is stopped as `end`
-/// says, and misses another `count` messages. The leader is killed too, so that the next leader does not know where the
-/// node's log ends.
+/// Tests how a node catches up over a slow link. The node stores `count` messages of `bytes` each, is stopped, and
+/// misses `count` more. `end` says how it is stopped. The leader is killed too, so that the next leader does not know
+/// where the node's log ends.
 fn catch_up(
     bytes_per_s: u64,
     (count, bytes): (u64, u64),

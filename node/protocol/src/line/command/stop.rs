@@ -14,15 +14,15 @@ use crate::{
 
 const USAGE: LineError = LineError::Usage("STOP <topic> <group> [--after <receipt>] [--detach]");
 
-/// Stops deliveries to the connection's group member. Returns the records that were delivered after the receipt `after`
-/// to the group. Those deliveries do not count as attempts.
+/// Stops deliveries to this connection's group member. Records that were delivered later than the receipt `after` go
+/// back to the group, and those deliveries do not count as attempts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopCommand<'a> {
     pub topic: &'a str,
     pub group: &'a str,
     /// The receipt of the last record that the worker has accepted. `None` if the worker has accepted no record.
     pub after: Option<String>,
-    /// If true, the membership also ends. The worker still holds the records that it has accepted, until their
+    /// If true, the worker also leaves the group. The records that it has accepted stay assigned to it until their
     /// deadlines.
     pub detaches: bool,
 }

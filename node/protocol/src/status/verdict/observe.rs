@@ -164,7 +164,8 @@ fn voter_sets(members: &[MemberStatus], working: &[Option<&NodeStatus>]) -> Vec<
     }
 }
 
-/// Returns the troubles of a member, from its `own` status and from what the leader has `seen` of it.
+/// Returns a member's problems. `own` is the member's status. `seen` is the leader's status, with the leader's view of
+/// that member.
 fn troubles(
     is_present: bool,
     own: Option<&NodeStatus>,

@@ -55,7 +55,8 @@ pub(super) struct FlowControl {
     pub number: u64,
     /// The bytes that were sent and not confirmed.
     pub bytes: usize,
-    /// While the client has not answered a flow-control request: how many of `bytes` its answer will confirm.
+    /// How many of `bytes` the client will confirm by answering the pending flow-control request. `None` if no request
+    /// is pending.
     pub requested: Option<usize>,
 }
 
@@ -63,8 +64,8 @@ pub(super) struct FlowControl {
 pub(super) struct Pull {
     pub reply: String,
     pub budget: Budget,
-    /// Whether the request ends as soon as there are no more messages. For a `no_wait` request with `expires`, this
-    /// becomes true only after the request's first message.
+    /// Whether the request ends as soon as no message is available. A `no_wait` request that also sets `expires` first
+    /// waits for one message, and only then is this set.
     pub ends_when_empty: bool,
     pub no_wait: bool,
     /// Whether this node is known to have applied everything that was committed when the request arrived.

@@ -15,8 +15,8 @@ use crate::{
     now::Now,
 };
 
-/// Limits the work of sorting jobs into lanes: each log entry allows this many times `max_search_steps()` steps, for
-/// all consumers together.
+/// The work budget for sorting jobs into lanes, per log entry, as a multiple of `max_search_steps()`. All consumers
+/// share it.
 const PLANS_PER_ENTRY: usize = 2;
 
 impl Consumers {

@@ -21,7 +21,7 @@ const SAMPLED_OLDEST_RECORDS: usize = 256;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProgressFigures {
     pub attempts: AttemptTotals,
-    /// The most recent first attempt of any job, as `(offset, cluster time of the start)`.
+    /// The job that most recently started its first attempt: `(offset, cluster time of the start)`.
     pub newest_start: Option<(u64, u64)>,
     /// `(delivery number, offset)` of the oldest delivery that is still at a worker.
     pub oldest_delivery: Option<(u64, u64)>,
@@ -108,9 +108,8 @@ impl Consumer {
             .filter(|(_, of)| !of.is_asleep())
     }
 
-    /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Returns
-    /// `(estimate, offset)`, where `offset` is the oldest open job that is neither asleep nor blocked by a sleeping
-    /// job.
+    /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Also returns
+    /// the offset of the oldest unfinished job that is neither asleep nor blocked in this way.
     pub fn estimate_blocked_by_sleepers(
         &self,
         key: &Key,
@@ -139,7 +138,8 @@ impl Consumer {
         )
     }
 
-    /// Returns `(warnings that stay hidden, jobs lost since an operator dismissed them)` at the cluster time `date_ms`.
+    /// Applies an operator's dismissal of warnings at the cluster time `date_ms`. Returns the warnings that are still
+    /// hidden, and the number of jobs lost since the dismissal.
     pub fn dismissed_warnings(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         self.observers
             .dismissal

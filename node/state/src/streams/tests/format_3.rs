@@ -26,8 +26,8 @@ impl StreamFixture {
         case
     }
 
-    /// Advances time by `ms`, and returns the offsets that are still stored. Applies 30 empty entries first, and
-    /// restores the state from a snapshot before each entry.
+    /// Advances time by `ms`, applies 30 empty entries, and returns the offsets that are still stored. Before each
+    /// entry, the state is saved to a snapshot and restored.
     fn offsets_after(&mut self, ms: u64) -> Vec<u64> {
         self.clock_ms += ms;
         for _ in 0..30 {
@@ -48,7 +48,7 @@ impl StreamFixture {
             .collect()
     }
 
-    /// Applies a record with the cluster time `hour`, while the replicated clock stands still.
+    /// Applies a record whose timestamp is `hour` hours. The replicated clock does not advance.
     fn apply_at_hour(&mut self, term: u64, hour: i64, synchronised: bool, extras: Extras) -> Vec<u64> {
         let records = vec![Record {
             corrected_us: hour * 3_600_000_000,

@@ -1,9 +1,9 @@
-//! Keeps an independent model of the *tasks*, which are jobs that clients refer to by id. The model is called the
-//! *account*. This file checks the tasks' unique names, and [`answers`] checks what clients are told about them.
+//! An independent model (the *account*) of the *tasks*, which are jobs that clients refer to by id. This file checks
+//! their unique names, and [`answers`] checks what clients are told about them.
 //!
-//! The model has two sources: the requests in the log, and the reference state's lists of delayed and queued jobs. It
-//! never takes a job's status from the job's stored details, because those are what it checks. A job may leave the
-//! queue only for a reason that the log shows.
+//! The model is built from the requests in the log, and from the reference state's lists of delayed and queued jobs. It
+//! never reads a job's status from the job's stored details, because those are under test. A job may leave the queue
+//! only for a reason that the log shows.
 
 mod answers;
 mod figures;
@@ -51,7 +51,8 @@ struct Job {
     serial: Option<u64>,
     offset: Option<u64>,
     unique: Option<Unique>,
-    /// The job's end status after each entry that changed it, by log index. `None` stands for an open job.
+    /// The history of how the job ended, by the index of the log entry that changed it. `None` means that the job has
+    /// not ended.
     ends: BTreeMap<u64, Option<JobStatus>>,
     /// Maps each delivery to the log index of its first accepted answer.
     answers: BTreeMap<u64, u64>,
@@ -81,8 +82,8 @@ impl Job {
     }
 }
 
-/// Returns whether a record belongs to the tasks' queue, its dead-letter topic or its results topic. Older clients read
-/// the results topic.
+/// Returns whether a record is in one of the simulated tasks' topics: the queue, its dead letters, or the results topic
+/// that older clients read.
 pub(super) fn is_task_record(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
@@ -141,8 +142,8 @@ impl Tasks {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
-        // Double the count, because a job can count twice towards `max_ended_jobs`. The job counts once, and so does
-        // the copy of its result in the results topic, which older clients read.
+        // Each job can count twice towards `max_ended_jobs`: once itself, and once for the copy of its result that is
+        // kept for older clients.
         let is_crowded = 2 * ended > world.settings().max_ended_jobs;
         for job in &mut self.jobs {
             let may_go = match change {
@@ -150,8 +151,8 @@ impl Tasks {
                 Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
                 _ => false,
             };
-            // After a job from before log format 5 has ended, its only trace is its result in the results topic. So the
-            // job may be unknown if it has no result, or if the cluster's retention can delete that result.
+            // The cluster may forget an ended job from before log format 5, because all that remains of it is its entry
+            // in the results topic. That entry is missing if the job had no result, or if retention has deleted it.
             let is_unrecorded = job.is_older
                 && (job.end() != Some(JobStatus::Done) || world.settings().retention != Retention::default());
             if (may_go || is_crowded || is_unrecorded) && job.end() > Some(JobStatus::Dead) {
@@ -246,8 +247,8 @@ impl Tasks {
         })
     }
 
-    /// Checks a job that the cluster has reported as a duplicate. If the job is sent again, the cluster must name the
-    /// same original as the first time.
+    /// Checks a job that the cluster has reported as a duplicate of an earlier job. If the duplicate is sent again, the
+    /// cluster must report the same earlier job.
     fn check_duplicate(&mut self, world: &World, record: &Record, serial: u64) {
         let unique = record.extras().terms().and_then(|terms| terms.unique.as_ref());
         let is_rival = |job: &Job| {
@@ -269,8 +270,7 @@ impl Tasks {
         self.jobs[at].aliases.push(record.id.clone());
     }
 
-    /// Applies the deletion of the queue if `deletes` is true, and otherwise a purge of the whole queue. A purge does
-    /// not affect delayed jobs.
+    /// Deletes the queue if `deletes` is true. Otherwise purges it, which leaves only the delayed jobs.
     fn remove(&mut self, deletes: bool) {
         for job in self.jobs.iter_mut().filter(|job| deletes || job.offset.is_some()) {
             job.kept_until.get_or_insert(self.index);
@@ -343,8 +343,8 @@ impl Tasks {
     }
 }
 
-/// Checks that the jobs that share a unique name are allowed to exist together. `jobs` contains the open jobs, and the
-/// cancelled jobs that a worker still holds.
+/// Checks that `jobs`, which share a unique name, may exist at the same time. Each has either not ended, or was
+/// cancelled while its worker still has it.
 fn check_name(world: &World, jobs: &[&Job]) -> Result<(), String> {
     let has = |job: &Job, term: fn(&Unique) -> bool| job.unique.as_ref().is_some_and(term);
     let fault = match jobs {

@@ -74,8 +74,8 @@ impl Topics {
             .collect()
     }
 
-    /// Returns the topic's version for the log entry `index`, for modification. If that version does not exist yet,
-    /// creates it as a copy of the newest version.
+    /// Returns a mutable version of the topic as of the log entry `index`. The first call for an `index` copies the
+    /// newest version.
     pub(super) fn edit(&mut self, name: &str, index: u64) -> &mut Topic {
         let all = self.versions.entry(name.to_owned()).or_default();
         let topic = all.remove(&index).or_else(|| all.values().next_back().cloned());

@@ -68,7 +68,7 @@ pub struct KeySubscribeCommand<'a> {
 }
 
 impl<'a> KeySubscribeCommand<'a> {
-    /// Parses a line without its end. Returns `None` unless the line is a valid `SUBSCRIBE`. To learn why a `SUBSCRIBE`
+    /// Parses a line, given without its line break. Returns `None` unless it is a valid `SUBSCRIBE`. To learn why one
     /// is invalid, call [`crate::line::Command::parse`].
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         Self::parse_with_deletions(line).map(|(command, _)| command)

@@ -169,8 +169,8 @@ impl Lanes {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.update_lane(id, lane);
-                // Remove an empty lane only if its weight is 1. A lane with a higher weight must remember how many
-                // turns at delivery it has recently had.
+                // Keep an empty lane whose weight is above 1, because it must remember how many deliveries it has
+                // recently had.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
                     self.remove(id);
                 }
@@ -229,7 +229,8 @@ impl Lanes {
         });
     }
 
-    /// Computes `usual` and `special` by combining the group's limits for lanes with each lane's own settings.
+    /// Computes the lanes' settings: `usual` for ordinary lanes, and `special` for those with overrides. The group
+    /// supplies any limit that a lane does not set.
     pub(super) fn compute_effective_settings(&mut self, group: &GroupPolicy, special: &LaneOverrides) {
         let resolve = |own: &LanePolicy| {
             let mut settings = own.clone();
@@ -249,8 +250,8 @@ impl Lanes {
         }
     }
 
-    /// Returns the effective settings of a lane. A lane without its own settings inherits from the longest configured
-    /// prefix of its name. The limits and the pause are inherited, but the weight is not.
+    /// Returns the effective settings of a lane. A lane without settings of its own inherits them from the longest
+    /// prefix of its name that has some. Only the weight is not inherited.
     pub(super) fn effective_settings(&self, name: &str) -> Arc<LanePolicy> {
         let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
         match starts.find_map(|start| self.special.get_key_value(start)) {
@@ -300,8 +301,8 @@ impl Lanes {
         }
     }
 
-    /// Reopens the lanes that were deferred or rate-limited and whose wait is over. Also drops old deliveries from
-    /// their rate windows. Returns false if the work budget `steps` runs out first.
+    /// Lets lanes (parts of the queue) deliver jobs again once their deferral or rate-limit wait is over. Returns false
+    /// if the work budget `steps` runs out first.
     pub(super) fn reopen_due_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.flush();
         while let Some(id) = self.turns.lane_unblocked_by(now_ms) {
