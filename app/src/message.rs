@@ -106,8 +106,8 @@ pub fn MessagePage() -> impl IntoView {
 
 /// Keeps the page up to date, by polling for the message and for steps of its journey that are recorded late.
 ///
-/// If the URL names no message, the page shows the topic's newest one. That message is then written into the URL, so
-/// that the page does not switch when a newer one arrives.
+/// If the URL names no message, the page shows the topic's newest message and adds it to the URL. So the page does not
+/// switch when a newer message arrives.
 fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo<Option<FollowedMessage>>) {
     let (live, replace_query) = (use_live(), use_replace_query());
     let waited_s = StoredValue::new(0);

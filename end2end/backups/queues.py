@@ -58,8 +58,8 @@ def a_queue_comes_back_from_a_bucket(lab: Lab, _: float) -> None:
 
 
 def fill_with_retries(cluster: Cluster, jobs: int) -> None:
-    """Fills the queue `mails` with jobs that wait for a retry. Each job holds the lock of a key, in one of 1,000
-    lanes.
+    """Fills the queue `mails` with jobs that wait for a retry. Each job has its own key and keeps it locked. The
+    keys are spread over 1,000 lanes.
     """
     cluster.ok("queues", "set", "mails", "--backoff", "1h", "--order", "key", "--lanes", 1)
     with socket.create_connection((HOST, cluster.ports[0]), 60) as connection:

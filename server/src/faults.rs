@@ -47,8 +47,8 @@ impl Faults {
         let id = &fault.node;
         let spec = self.supervisor.running_spec(id)?;
         let view = self.cluster.view();
-        // Check the node's cluster only when injecting a fault. Healing is always allowed, even if the node has changed
-        // to another cluster.
+        // Before injecting a fault, check that the node belongs to this cluster. Healing is allowed even if the node
+        // has moved to another cluster.
         if *fault != fault.healed() {
             OwnCluster::from_view(&view).check(&spec)?;
         }
@@ -123,8 +123,8 @@ impl Faults {
 
     async fn heal_node(&self, node: &NodeView) -> Result<(), ServiceError> {
         let index = self.supervisor.index_of(&node.id)?;
-        // Skip a node that is down, unless it is on another machine and accepts faults. That node could be merely
-        // unreachable and still have its faults, so try to heal it.
+        // Skip a node that seems to be down. The exception is a remote node that accepts faults: it could be merely
+        // unreachable, with its faults still active.
         if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::accepts_faults(node))
         {
             return Ok(());

@@ -131,8 +131,8 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             .to_string()
         })
     });
-    // If the amount in the field is already in effect, the button heals the fault (amount 0). Otherwise the button sets
-    // that amount.
+    // The button applies the amount in the field. If that amount is already in effect, the button heals the fault
+    // instead, by applying 0.
     let request = memo(move || {
         let (least, most) = kind.amounts().into_inner();
         let amount = text

@@ -26,7 +26,7 @@ pub struct Lines {
     /// The last `ANCHOR_LINES` lines, used to find where to resume after a reconnect. Clearing the terminal does not
     /// clear them.
     anchor: Vec<String>,
-    /// The time zones of the kept lines and of the page, in minutes ahead of UTC.
+    /// The time zone of the stored log lines, in minutes ahead of UTC. `page_zone` has the same unit.
     pub log_zone: i32,
     pub page_zone: i32,
 }
@@ -66,8 +66,8 @@ impl Lines {
 
     /// Continues after a reconnect. `tail` is the last `length` lines of the log, as sent by the new connection.
     ///
-    /// If `tail` contains the last lines received before (`anchor`) and `length` has not grown, appends only the lines
-    /// after them. Otherwise replaces all lines, because appending could repeat lines or leave a gap.
+    /// Normally appends only the new lines, which follow the last known lines (`anchor`). If `tail` lacks the known
+    /// lines, or if `length` has grown, replaces all lines, to avoid repeats and gaps.
     pub fn resume(&mut self, mut tail: Vec<String>, length: usize) {
         let known = (0..=tail.len()).rfind(|end| tail[..*end].ends_with(&self.anchor));
         if let Some(known) = known.filter(|_| !self.anchor.is_empty() && length <= self.length) {

@@ -26,8 +26,8 @@ pub(crate) struct Backups {
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// When a continuous backup last reported that it is restorable.
     restorable_at: parking_lot::Mutex<Option<Instant>>,
-    /// When a backup last requested log entries in an audited request, and who the requester was. The audit marks that
-    /// requester's further requests within `AUDIT_PERIOD` as routine.
+    /// When a backup's request for log entries was last audited, and who sent it. For the next `AUDIT_PERIOD`, that
+    /// sender's requests are marked as routine.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
@@ -62,8 +62,8 @@ impl Backups {
         [times.continuous_us, times.file_us].map(|us| us == BackupTimes::MISSING)
     }
 
-    /// Notes which kinds of backup the leader reports as missing: the continuous backup, the backup file, or both. If
-    /// this node already knows the time of such a backup, it keeps that time.
+    /// Marks the continuous backup or the backup file as missing, as reported by the leader. A backup whose time this
+    /// node already knows is not marked.
     pub(crate) fn mark_missing(&self, continuous: bool, file: bool) {
         self.times.send_modify(|times| {
             times.continuous_us = times
@@ -92,9 +92,8 @@ impl Backups {
     /// Returns whether deleting the log up to the index `cut` must wait, because a continuous backup is still copying
     /// those entries.
     ///
-    /// `began` is when the deletion started to wait. Returns false once `CONTINUOUS_BACKUP_TIMEOUT` has passed since
-    /// then. Also returns false if an entry that the backup needs is already deleted, because waiting would no longer
-    /// help.
+    /// The deletion waits for at most `CONTINUOUS_BACKUP_TIMEOUT`, counted from `began`. It does not wait if an entry
+    /// that the backup needs is already gone.
     pub(crate) fn is_log_still_needed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs = |(has, at): (u64, Instant)| {

@@ -138,11 +138,10 @@ impl Histories {
         !conclusion.as_ref().is_some_and(ConflictOutcome::is_outvoted) && self.missing().is_none()
     }
 
-    /// Returns whether to deny the vote to a candidate whose log ends at `last`. There are two reasons:
+    /// Returns whether to deny the vote to a candidate whose log ends at `last`. The vote is denied in two cases:
     ///
     /// - The candidate lacks an entry that is known to be committed.
-    /// - This node has lost entries that it had acknowledged, and the candidate's log might end before the last of
-    ///   them.
+    /// - This node has lost entries that it had acknowledged, and the candidate might not have all of them.
     pub(crate) fn should_deny_vote(&self, last: Option<LogId>) -> bool {
         self.known_committed().map(|(entry, _)| entry) > last || self.log.lost_entries_bound().is_above(last)
     }
@@ -171,8 +170,8 @@ impl Histories {
         *reported = committed.map(|entry| (entry, leader)).max(*reported);
     }
 
-    /// Saves the marks (fingerprints) that other nodes need to compare their logs with this node's log after a
-    /// deletion. Call this before retention deletes the log up to the index `last`.
+    /// Call this before retention deletes the log up to the index `last`. It saves fingerprints of the log, so that
+    /// other nodes can still compare their logs with it.
     pub(crate) async fn prepare_deletion(&self, last: u64) -> io::Result<()> {
         let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
         runtime::blocking(move || deleted.save_marks(&log, last)).await?

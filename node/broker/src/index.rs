@@ -103,7 +103,7 @@ pub(crate) struct Index {
 struct SnapshotOnDisk {
     /// The last log index that the snapshot on disk covers. `None` if there is no snapshot.
     cut: Option<u64>,
-    /// The disk space reserved for the next snapshot, in bytes. The reservation shrinks only when the log is cut while
+    /// The disk space reserved for the next snapshot, in bytes. It shrinks only if old log entries are deleted while
     /// the disk is full.
     reserved_bytes: u64,
     packer: Packer,

@@ -1,4 +1,4 @@
-//! `wiber certs`: creates the certificates and keys for the setting `tls:`, and passwords for `users:`.
+//! `wiber certs`: creates certificates and keys for the `tls:` setting, and passwords for the `users:` setting.
 
 mod authority;
 mod files;
@@ -41,7 +41,8 @@ pub(crate) struct CertsOptions {
     /// Read the user's password or token from stdin, and print a slow hash of it. No file is written
     #[arg(long, requires = "user")]
     password_stdin: bool,
-    /// Replace valid certificates, too. With --user: make the next password, and print its line for cluster.yaml
+    /// Replace certificates even if they are still valid. With --user: generate a new password, and print its line for
+    /// cluster.yaml
     #[arg(long)]
     renew: bool,
     /// How long new certificates of nodes are valid

@@ -13,7 +13,8 @@ pub const INTERRUPTED: u8 = 130;
 
 /// Creates the help text about a command's exit codes. `$good` and `$bad` describe the codes 0 and 1.
 ///
-/// Use `goes_on` for a command that runs until Ctrl-C, and then ends with exit code 0.
+/// Add `goes_on` as a third argument if the command runs until Ctrl-C. The text then says that Ctrl-C gives exit code
+/// 0.
 #[macro_export]
 macro_rules! exit_codes {
     ($good:literal, $bad:literal) => {

@@ -94,7 +94,8 @@ struct Declaration {
     topic: Option<String>,
     /// The message of each run [default: empty]
     text: Option<String>,
-    /// Minute, hour, day of the month, month and day of the week, such as '0 9 * * mon-fri'. With six fields, the second comes first
+    /// Minute, hour, day of the month, month and day of the week, such as '0 9 * * mon-fri'. An optional sixth field,
+    /// for seconds, goes at the front
     #[arg(long, value_name = "FIELDS", group = "times")]
     cron: Option<String>,
     /// The time zone of --cron, such as `Europe/Berlin` [default: UTC]
@@ -112,7 +113,7 @@ struct Declaration {
     /// Add a header to each run; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// `skip` leaves a run out while the job of the previous run has not ended
+    /// With `skip`, a run is left out if the previous run's job has not ended yet
     #[arg(long, value_name = "allow|skip", default_value = "allow", value_parser = overlap)]
     overlap: Overlap,
 }

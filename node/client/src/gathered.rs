@@ -73,9 +73,8 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
         for (request, caller) in requests.iter().zip(callers) {
             let answer = match &mut together {
                 Ok(answers) => Ok(answers.next().expect("each request has an answer")),
-                // The refusal might have been caused by another request in the batch, so resend this request alone. Do
-                // not resend after `not_marked`: that error concerns the whole cluster, so every request would fail
-                // again.
+                // Resend this request alone, because another request in the batch might have caused the refusal. The
+                // exception is `not_marked`: that error concerns the whole cluster, so it would only recur.
                 Err(ReadError::Rejected(why))
                     if !why.starts_with("ERR not_marked") && requests.len() > 1 && !caller.is_closed() =>
                 {

@@ -25,7 +25,8 @@ impl LostConnections {
         self.names().extend(name);
     }
 
-    /// Records the connection as lost, unless `answer` says definitely whether the change has taken effect.
+    /// Marks the connection as lost if it is unknown whether the change took effect: there is no `answer`, or the
+    /// commit timed out.
     pub(crate) fn mark_lost_unless_decided(&self, name: Option<ConnectionName>, answer: Option<&[u8]>) {
         if answer.is_none_or(|line| line == COMMIT_TIMEOUT_ANSWER) {
             self.mark_lost(name);

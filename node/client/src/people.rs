@@ -138,7 +138,7 @@ impl Client {
         protected.map_or(Ok(erased), |reason| Err(UserError::Rejected(reason)))
     }
 
-    /// Follows the changes of all conversations, and the removals of users, over one connection.
+    /// Watches, over one connection, for changes to conversations and for removed users.
     pub fn follow_news(&self) -> NewsFeed {
         NewsFeed {
             client: self.clone(),

@@ -218,8 +218,8 @@ pub struct NodeStatus {
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
-    /// How many ended jobs the cluster keeps, and the limit for that number. Reported from log format 5 on. Unlike
-    /// those in `limits`, this limit never makes the cluster refuse a request.
+    /// How many ended jobs the cluster keeps, and their limit. Reaching this limit never makes the cluster refuse a
+    /// request. Reported from log format 5 on.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_jobs: Option<LimitUse>,
@@ -232,8 +232,8 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupAges>,
-    /// The configured nodes that have not joined yet. Set only on the node from which a cluster was restored or
-    /// forcibly formed.
+    /// The configured nodes that have not joined yet. Set only on the node that started the cluster by a restore or
+    /// with `--force-new-cluster`.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<String>,
@@ -258,7 +258,7 @@ pub const STATUS_TERMS: usize = 16;
 pub const STATUS_TOPICS: usize = 64;
 /// Maximum number of groups in [`NodeStatus::groups`].
 pub const STATUS_GROUPS: usize = 64;
-/// The start of the warning of a node whose memory is nearly used up.
+/// The first words of the warning that a node's memory is nearly used up.
 pub const LOW_MEMORY: &str = "memory is low";
 /// The start of the leader's warning about schedules whose runs are refused or overdue.
 pub const FAILING_SCHEDULES: &str = "schedules are failing";
@@ -281,7 +281,7 @@ pub struct EntryMark {
     /// The number of records in the entry. It is 0 for an entry without records, such as a membership change.
     pub records: u32,
     pub bytes: u32,
-    /// The CRC-32C of the entry. Absent for nodes of older versions and in the gateway's answers.
+    /// The CRC-32C of the entry. Older nodes do not report it, and the gateway leaves it out of its answers.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
@@ -349,7 +349,8 @@ pub struct GroupStatus {
     pub next_offset: u64,
     /// The number of records that are not acknowledged.
     pub lag: u64,
-    /// The number of delivered records from `next_offset` on. Some of them may already be acknowledged.
+    /// The number of delivered records whose offset is `next_offset` or higher. Some of them can already be
+    /// acknowledged.
     pub outstanding: u64,
     /// The total number of redeliveries.
     pub redelivered: u64,
@@ -390,9 +391,9 @@ pub struct StorageStatus {
     /// The bytes that the scrubber has checked since the process started.
     #[serde(default)]
     pub scrubbed_bytes: u64,
-    /// Set while the node may have lost acknowledged entries at the end of its log. The node compares its log with
-    /// those of the other members to find out. Until then, it votes only for candidates that have these entries. The
-    /// text says which members the node waits for.
+    /// Set while the node is checking with the other members whether it has lost acknowledged entries from the end of
+    /// its log. The text says which members it waits for. Meanwhile, it votes only for candidates that have those
+    /// entries.
     #[serde(default)]
     pub lost_tail: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

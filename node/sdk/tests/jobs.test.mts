@@ -1,4 +1,4 @@
-/** The details, names, waits and schedules of jobs. `test_jobs.py` has the same for Python. */
+/** Tests job details, job names, waiting for jobs, and schedules. `test_jobs.py` tests the same for Python. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

@@ -1,6 +1,4 @@
-"""The details, names, waits and schedules of jobs in the Python library. `jobs.test.mts` has the same for
-TypeScript.
-"""
+"""Tests job details, job names, waiting for jobs, and schedules. `jobs.test.mts` tests the same for TypeScript."""
 
 import asyncio
 import contextlib

@@ -65,7 +65,8 @@ struct Queue {
     chunks: VecDeque<(Bytes, u64)>,
     /// The total size of `chunks`.
     bytes: usize,
-    /// When the chunks began to wait, or when sending last made progress. `None` if there are no chunks.
+    /// When sending last made progress, or when the first chunk was queued if that is later. `None` if there are no
+    /// chunks.
     since: Option<Instant>,
     /// The newest bytes, which are still being collected into the next chunk.
     open: Vec<u8>,

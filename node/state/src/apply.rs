@@ -129,8 +129,8 @@ impl State {
                 let outcome = match &decided {
                     Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
-                    // A `finish` is an atomic batch that acknowledges a job and then publishes messages. Apply its
-                    // first record, the acknowledgement, as if it had been sent alone.
+                    // `finish` is set if the batch acknowledges a job and then publishes messages. Apply the
+                    // acknowledgement, which comes first, as if it had been sent alone.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
@@ -331,8 +331,8 @@ impl State {
             Some((earlier, offset)) => self.delete_consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.delete_consumed(&key, done.as_slice()),
         }
-        // Update the jobs' stored state before answering a pull, because the update can withdraw deliveries (see
-        // `check_start`). If it withdraws all of them, the pull reports 0 jobs.
+        // Update the jobs' stored state before answering a pull, because the update can take back jobs that the pull
+        // was just given (see `check_start`). If none is left, the pull reports 0 jobs.
         if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
             (action, outcome)
             && self.jobs.has_queue(&key.topic)

@@ -241,9 +241,8 @@ impl DeltaSum {
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
         // Merge the earlier deltas now and then, to free the rows that later deltas have replaced.
         //
-        // Do this before storing `delta.expired`, the log index up to which retention deletes. `delta` could also
-        // exempt a topic from retention. The merge does not see that change yet, so with the new index it would wrongly
-        // delete the topic's records.
+        // Merge before applying the deletions in `delta.expired`. Otherwise the merge could delete the records of a
+        // topic that the same `delta` exempts from retention.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;

@@ -27,8 +27,8 @@ impl Level<'_> {
     }
 }
 
-/// A set of patterns, split into groups of [`Bits::BITS`] patterns so that each group fits in one bit mask. A group has
-/// one `Level` for each position of a dot-separated part.
+/// A set of patterns, split into groups of [`Bits::BITS`] so that each group fits in one bit mask. A group has one
+/// `Level` for its patterns' first dot-separated parts, one for their second parts, and so on.
 pub(crate) struct PatternSet<'a>(Vec<Vec<Level<'a>>>);
 
 impl<'a> PatternSet<'a> {

@@ -30,11 +30,11 @@ const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
 const VERSION_OFFSET: usize = 4;
 const PAYLOAD_OFFSET: usize = 48;
-/// The payload length written in the header of the `start` file's record. A [`LostTail`] is stored beyond this length,
-/// so that earlier releases ignore it.
+/// The payload length that the `start` file declares in its header. A [`LostTail`] is stored beyond this length, so
+/// that earlier releases ignore it.
 const START_BYTES: usize = 32;
 
-/// The kind of record in a file. The file contains it as a number.
+/// Which value a file stores. The file contains the variant's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum SlotKind {
@@ -82,9 +82,8 @@ impl Slots {
         let path = dir.join(kind.file_name());
         let written = [2, 1].map(|sequence| encode(FIRST_VERSION, kind, stamp, sequence, payload));
         let file = match replace(disk, &path, &written) {
-            // The disk has no space for a temporary file, so overwrite the commit position's file in place. This file
-            // has to be recreated whenever a power failure has damaged both of its slots. The node must be able to
-            // start in that case even if the disk is full.
+            // The disk has no space for a temporary file, so overwrite the commit position's file in place. Otherwise a
+            // node with a full disk could not start after a power failure has damaged both copies in this file.
             Err(failure) if failure.is_full() && kind == SlotKind::Committed => {
                 let file = disk.open(&path).map_err(|_| failure)?;
                 with_context("write", &path, file.write_at(&contents(&written), 0))?;
@@ -143,9 +142,9 @@ impl Slots {
             with_context("read", &path, file.read_at(&mut bytes, at))?;
             // Pick the valid slot with the highest sequence number.
             //
-            // Each save writes its record twice: first to `slot_position(sequence)`, then as a copy to the other slot.
-            // If both are valid, prefer the first. If only the copy is valid, add one to its sequence number, so that
-            // `slot_position` points to the slot that holds it.
+            // Each save writes the original to `slot_position(sequence)`, and a copy to the other slot. Prefer the
+            // original. If only the copy is valid, add one to the sequence number, so that `slot_position` points to
+            // the copy.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, slot_position(sequence) == at), payload)) {
@@ -201,8 +200,7 @@ impl Slots {
         let slot = encode(self.version, self.kind, self.stamp, self.sequence, payload);
         let written = self.write_slot(slot, self.sequence + 1);
         match with_context("write", &self.path, written) {
-            // Ignore a full disk here. The payload is already durable in the first slot, and this write was only its
-            // second copy.
+            // Ignore a full disk here. This write was only a second copy: the first copy is already durable.
             Err(failure) if failure.is_full() => Ok(()),
             written => written,
         }
@@ -318,8 +316,8 @@ pub(crate) struct Start {
     pub(crate) first_index: u64,
     /// The term of the entry before `first_index`. `None` if the log was never purged.
     pub(crate) purged_term: Option<u64>,
-    /// The end of the log when this start was saved. A value above `first_index` shows that the log had entries, so
-    /// recovery treats an empty log as data loss.
+    /// Where the log ended when this struct was saved. If that is above `first_index`, the log had entries, so recovery
+    /// treats an empty log as data loss.
     pub(crate) log_end: u64,
 }
 
@@ -334,8 +332,8 @@ impl Start {
         out
     }
 
-    /// Decodes where the log starts, and any record of entries that were lost from its end. `slots` and `bytes` are the
-    /// two results of [`Slots::open`].
+    /// Decodes where the log starts, and which entries were lost from its end, if any. `slots` and `bytes` are the two
+    /// results of [`Slots::open`].
     pub(crate) fn read(slots: &Slots, bytes: &[u8]) -> Result<(Self, Option<LostTail>), OpenError> {
         let start = Self::decode(bytes).ok_or_else(|| {
             damaged(

@@ -63,11 +63,11 @@ impl AttentionItem {
     }
 }
 
-/// Maps `(queue, offset)` to the job id, for the jobs that the description of a group's problems mentions. If an id is
-/// empty or missing, the description says "a job".
+/// The ids of the jobs that are mentioned in a group's problems, by `(queue, offset)`. If an id is empty or missing,
+/// the text just says "a job".
 ///
-/// The ids are not part of the group's report, because every role can read reports. A caller with the right to see ids
-/// looks them up separately.
+/// The group's report contains no ids, because all users can read reports. A caller with the right to see ids looks
+/// them up separately.
 pub type JobIds = BTreeMap<(String, u64), String>;
 
 impl Attention {

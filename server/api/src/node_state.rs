@@ -226,8 +226,8 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     };
     let (mut statuses, mut down) = (Vec::new(), Vec::new());
     for node in nodes {
-        // A live process counts as down if it is deposed or takes no part in the cluster. This includes a process with
-        // a member's name but a different data folder, because the real member cannot be running at the same time.
+        // Count a node as down if its process runs but is deposed or takes no part in the cluster. One example is a
+        // process with a member's name but a different data folder: while it runs, the real member cannot.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
         if node.frozen || node.repair.is_some() || takes_no_part || !node.is_up() {
             down.push(node.id.as_str());

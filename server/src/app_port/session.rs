@@ -38,8 +38,8 @@ pub(super) struct Session {
 }
 
 struct State {
-    /// Cancelling this token marks the socket as authenticated, so that it is no longer evicted for lack of a login.
-    /// The first `connect` command takes the token, and cancels it if the client's JWT has a valid signature.
+    /// Cancel this token to mark the socket as authenticated, so that it is not closed for lack of a login. The first
+    /// `connect` command does so if the client's JWT has a valid signature.
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,

@@ -95,8 +95,8 @@ impl Store {
 
     /// Returns whether the gateway reaches a majority of the nodes. Without a majority, no user can connect.
     pub(super) async fn is_ready(&self) -> bool {
-        // Test the majority with a strong read: look up whether an arbitrary user, `-`, was removed. Concurrent checks
-        // share one such read.
+        // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed. Concurrent
+        // checks share this read.
         matches!(
             timeout(READY_TIMEOUT, self.client.removal_of("-")).await,
             Ok(Ok(_))
@@ -178,9 +178,8 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // For a history request, bypass the cache and always ask the cluster whether the channel is a queue.
-                // That is a strong read, so the request fails without a majority. It should, because the topic's offset
-                // range could then be outdated.
+                // Bypass the cache for a history request, so that the request fails if the cluster has no majority.
+                // Otherwise it could return an outdated range of offsets.
                 || right != Right::History && self.is_cached_non_queue(channel)
                 || !self
                     .queue_check

@@ -223,9 +223,8 @@ impl Feed {
             && cluster == Some(&state.numbering.cluster)
     }
 
-    /// Returns an `EndReason` if this feed is outdated, because the cluster was replaced or the topic's offsets
-    /// restarted. Decides from `end`, a report of where the topic ends, which can show this before the feed's own node
-    /// does.
+    /// Returns an `EndReason` if the cluster was replaced or the topic's offsets restarted, which makes this feed
+    /// outdated. `end` is a report of where the topic ends. It can reveal the change before the feed's own node does.
     pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
@@ -257,8 +256,8 @@ pub(super) struct FeedCursor {
     /// Records below this position were stored before the reader joined. The reader must read them from the log,
     /// because the feed's copies could include records that were deleted since.
     floor: u64,
-    /// For a reader of a single key: that key, and the position up to which the feed has only had records of other
-    /// keys. The reader is not woken for those records, and can skip them.
+    /// Set if the reader follows only one key. Holds the key, and a position that the reader can skip to, because the
+    /// records in between have other keys. Those records do not wake the reader.
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
     /// The connection state that was last reported to the reader.
     pub is_connected: bool,

@@ -28,8 +28,8 @@ use crate::{
     request::{ApiError, Arguments, FromParams, Params},
 };
 
-/// The size limit of a request's body is this factor times the message size limit, and at least this many MiB. The
-/// largest message then fits even if JSON escaping triples its size, as `\u00e9` does for `é`.
+/// A request's body can be this many times as large as the message size limit, where a limit below 1 MiB counts as 1
+/// MiB. So the largest message fits even if JSON escaping triples its size, as `\u00e9` does for `é`.
 const BODY_FACTOR: usize = 4;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);

@@ -103,7 +103,7 @@ fn unknown_cursor() -> ApiError {
     )
 }
 
-/// Searches until it has `limit` jobs, or its time is over. It takes at least one step.
+/// Searches until it has found `limit` jobs or its time is up. Always makes at least one search step.
 async fn advance(client: &Client, merge: &mut MergedSearch, limit: u64) -> Result<JobSearch, ApiError> {
     let (until, mut answer) = (Instant::now() + SEARCH_TIME_BUDGET, JobSearch::default());
     while let Some((queue, filter, most)) = merge.next_step(&answer, limit) {

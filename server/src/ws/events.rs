@@ -49,7 +49,8 @@ pub(super) struct EventsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
+    /// To resume, pass the `cluster` value from the `connected` event. If the cluster has been replaced since, you get
+    /// the `ended` event and no records.
     cluster: Option<String>,
     /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
     /// notice, and delivery starts at offset 1.
@@ -211,8 +212,8 @@ impl Writer {
 
     /// Returns the stream's final event, which says that the cluster was replaced.
     ///
-    /// An `EventSource` stops retrying only if it reconnects with an id of the old cluster, and so gets 410. If the
-    /// stream has sent no id yet, this event therefore carries one.
+    /// Adds an event id if the stream has not sent one yet. The browser's `EventSource` then reconnects with an id of
+    /// the old cluster and gets 410. Without that, it would keep retrying.
     fn ended_event(&self) -> Bytes {
         let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
         encode_named_event(&Frame::cluster_replaced(), &id.unwrap_or_default())

@@ -16,7 +16,8 @@ use crate::{
     topics::{batch, call},
 };
 
-/// With this limit of open files, 104 clients can wait, and 8 of them get their own connection to a node.
+/// A limit of open files at which the gateway allows 104 waiting clients. Eight of them get their own connection to a
+/// node.
 const OPEN_FILES: usize = 256;
 const CLIENTS_PER_KIND: usize = 26;
 

@@ -55,9 +55,8 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // Keep the back button working. A URL with an event but no time redirects: opening it pauses the timeline,
-            // which adds the time to the URL. Going back to that URL would redirect again, so replace its history
-            // entry.
+            // Replace the history entry of a URL that selects an event but has no time. Opening such a URL redirects at
+            // once to the URL with a time, so the back button could never get past it.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

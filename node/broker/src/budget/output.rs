@@ -34,8 +34,8 @@ pub const MAX_BYTES: usize = 256 << 20;
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
 /// The part of the budget that unsent output must leave free for reading from the log.
 ///
-/// If unsent output leaves less than this, a read that needs memory disconnects stalled clients. Otherwise, the memory
-/// is only reserved by other reads, so the read waits for them to finish and disconnects nobody.
+/// A read that lacks memory disconnects stalled clients only if their unsent output leaves less than this. Otherwise
+/// the read waits for other reads to release their memory.
 const READ_HEADROOM_BYTES: usize = 32 << 20;
 /// A client that has not read its output for this long is disconnected, but only if another client is waiting for
 /// memory.
@@ -60,7 +60,7 @@ pub struct OutputBudget {
     /// The number of bytes that each read reserves.
     read_bytes: AtomicUsize,
     holders: Mutex<Vec<Weak<dyn Holder>>>,
-    /// Queues the readers that wait for memory. Only the holder of the permit checks for free memory.
+    /// Makes the readers that wait for memory take turns. Only the reader that has the permit checks for free memory.
     turn: Semaphore,
     released: Notify,
 }
@@ -118,16 +118,16 @@ impl OutputBudget {
         let mut holders = self.holders.lock();
         if holders.len() == holders.capacity() {
             holders.retain(|holder| holder.strong_count() > 0);
-            // Reserve room for twice the number of open connections. If the list stayed nearly full, each new
-            // connection could trigger another scan of the whole list.
+            // Leave the list at most half full. Otherwise each new connection could trigger another scan of the whole
+            // list.
             let open = holders.len();
             holders.reserve(open);
         }
         holders.push(holder);
     }
 
-    /// Disconnects clients until the total output is within the limit. First disconnects the clients that have stopped
-    /// reading. Otherwise, starts with the client that has the most unsent output.
+    /// Disconnects clients until the total output is within the limit. Clients that have stopped reading go first,
+    /// followed by those with the most unsent output.
     pub fn enforce(&self) {
         while self.bytes() > MAX_BYTES {
             let now = Instant::now();
@@ -153,8 +153,8 @@ impl OutputBudget {
         self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
     }
 
-    /// Reserves `bytes` if the budget has enough free memory. A large page must not overtake readers that already wait
-    /// for memory.
+    /// Reserves `bytes` if the budget has enough free memory. Only a small reservation is allowed to overtake readers
+    /// that already wait for memory.
     fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
         if is_small {
             self.try_add(bytes, MAX_BYTES)

@@ -30,7 +30,7 @@ struct Fault {
     since_ns: i64,
     /// How far the monotonic clock was ahead at `since_ns`, because of earlier drifts.
     gained_ns: i64,
-    /// How far the wall clock was ahead at `since_ns`, because of drifts since the skew was last set.
+    /// How much the wall clock had gained through drift by `since_ns`. Setting the skew resets it.
     wall_gained_ns: i64,
 }
 

@@ -58,8 +58,8 @@ pub(super) fn with_sunday_last(days: &str) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
-/// A day whose date depends on the month, such as the last Friday. The syntax comes from Quartz, but the days of the
-/// week are numbered from Sunday as 0.
+/// A day whose date depends on the month, such as the last Friday. The syntax comes from the Quartz scheduler, except
+/// that Sunday is day 0.
 #[derive(Clone, Copy)]
 pub(super) enum MovingDay {
     /// `L` (the last day of the month) or `L-2` (two days earlier). The value is the number of days before the last

@@ -54,8 +54,7 @@ pub struct PulledJobs {
     replica: Arc<Replica>,
     pub(crate) key: Key,
     pub(crate) token: u64,
-    /// Whether the replicated state might have granted records to this pull. If so, dropping this value must return
-    /// them to the group.
+    /// Whether the group might have assigned records to this pull. If so, dropping this value must give them back.
     pub(crate) may_hold: bool,
     jobs: Vec<Job>,
 }
@@ -79,8 +78,8 @@ impl PulledJobs {
 
     /// Reads the records of a committed pull, once this node has applied it. Returns whether any record was read.
     ///
-    /// Fails if all records are unreadable, so that the client can try another node. A single-node cluster has no other
-    /// node, so it postpones those records and returns false, if its log format allows that.
+    /// Fails if all records are unreadable, so that the client can try another node. A single-node cluster instead
+    /// postpones the records and returns false, provided that its log format supports postponing.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {
@@ -146,8 +145,8 @@ impl Replica {
     ) -> Result<Option<DeliveryForecast>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
-            // A group from before log format 3 is still stored in `state.groups`. For such a group, return `None` so
-            // that the pull is committed. The commit switches to the newer log format, which converts the group.
+            // Groups from before log format 3 are stored in `state.groups`. Return `None` for them, so that the caller
+            // commits the pull. That commit upgrades the log format, and so converts the group.
             let old = state.groups.get(&key.topic, &key.name);
             return old
                 .map(|_| None)

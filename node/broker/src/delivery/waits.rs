@@ -1,10 +1,11 @@
-//! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and writes nothing to the log. It
-//! sleeps until an applied log entry wakes it.
+//! Lets clients wait until a job ends. A waiting request (a *wait*) exists only in this node's memory, and sleeps until
+//! an applied log entry wakes it.
 //!
-//! Before it answers, the node *confirms* that it has caught up with the leader. Otherwise its view could be outdated:
-//! the job might have been enqueued or retried since, or its id reused.
+//! Before it answers, the node *confirms* that it has caught up with the leader. Otherwise it could miss that the job
+//! was enqueued or retried, or that its id was reused.
 //!
-//! A done job needs no confirmation if the client named it by its unique serial number, because that result is final.
+//! This check is skipped if the client asked by the job's unique serial number and the job is done, because that result
+//! is final.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,11 +37,12 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// enough for an election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// One step checks at most `WAITS_PER_STEP` waits, and stops early once their results reach `STEP_BYTES`.
+/// The waiting requests are checked in steps. A step checks at most this many, and stops early once their results reach
+/// `STEP_BYTES`.
 const WAITS_PER_STEP: usize = 512;
 const STEP_BYTES: u64 = 64 << 10;
 
-/// Why this node cannot continue to serve waits. The client can try another node.
+/// Why this node can no longer serve clients that wait for a job. They can try another node.
 #[derive(Debug, thiserror::Error)]
 pub enum WaitError {
     #[error("this node cannot confirm that it is current: {0}")]
@@ -59,8 +61,8 @@ pub(crate) struct JobWait {
     owner: Option<String>,
     /// Whether this node has confirmed, after the wait began, that it has caught up with the leader.
     is_confirmed: bool,
-    /// The id of the queue's group, saved when this wait found the job unfinished. If the group later has a different
-    /// id, the queue was deleted in between.
+    /// The id of the queue's group when the job was found unfinished. A different id later means that the queue was
+    /// deleted in between.
     group: Option<u64>,
     /// The id that the queue's consumer group had when `confirm_waits` searched for the job. If the id has changed
     /// since, the search must be repeated.
@@ -171,7 +173,7 @@ impl WaitSet {
         self.listener.woken().await;
     }
 
-    /// Confirms that this node has caught up with the leader, each time that a wait asks for confirmation. Must run
+    /// Confirms that this node has caught up with the leader, whenever a waiting request needs that. Must run
     /// concurrently with [`Self::take_ended`]. Returns only on failure.
     pub(crate) async fn keep_confirming(&self) -> Result<Infallible, WaitError> {
         loop {
@@ -242,8 +244,8 @@ impl WaitSet {
         Ok(())
     }
 
-    /// Checks up to `WAITS_PER_STEP` woken waits. Returns `(tag, job)` for each wait that has ended, with `None` for an
-    /// unknown job.
+    /// Checks up to `WAITS_PER_STEP` waiting requests that were woken. Returns `(tag, job)` for each request that can
+    /// now be answered. `job` is `None` if the job is unknown.
     pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<LoadedJob>)>, FetchError> {
         yield_if_slice_used().await;
         let (mut ended, mut by_queue, mut bytes) = (Vec::new(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), 0);

@@ -44,11 +44,11 @@ impl Histories {
         read.await?
     }
 
-    /// Returns a sample of the log indexes up to `last`. If the hashes of two logs cannot be compared, the nodes
-    /// compare the entries at these indexes instead.
+    /// Picks sample indexes up to `last`. If two nodes cannot compare the hashes of their logs, they compare the
+    /// entries at these indexes instead.
     ///
-    /// The sample includes the first entries of the last term. Those entries can be compared even after they are
-    /// deleted, because every node keeps their marks (fingerprints).
+    /// The sample includes the first entries of the last term, because every node keeps their fingerprints even after
+    /// deleting them.
     pub(crate) fn comparable_indexes(&self, last: u64) -> Vec<u64> {
         let mut at = sample_indexes(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

@@ -14,7 +14,7 @@ pub(crate) enum MajorityVerdict {
     Undisputed,
     /// Some voters have a different committed log, but a majority agrees with this node.
     Supported(Conflict),
-    /// So many voters have a different committed log that this node cannot form a majority with the rest.
+    /// This node cannot be part of a majority, because too many voters have a different committed log.
     Outvoted(Conflict),
     /// It is not known yet which of the conflicting logs a majority has.
     Undecided(Conflict),

@@ -18,9 +18,9 @@ impl<'a> AckSubject<'a> {
         let mut parts = rest.split(['.']);
         let (stream, consumer, offset) = (parts.next()?, parts.next()?, parts.nth(1)?.parse().ok()?);
         let (delivery, time_ns) = (parts.next()?, parts.next()?);
-        // The last three digits of the timestamp encode the consumer's id. If the id or the delivery number cannot be
-        // parsed, use 0, which matches no real delivery. A plain acknowledgement still works then: only one that also
-        // publishes messages needs these two values.
+        // The last three digits of the timestamp encode the consumer's id. If the id or the delivery number is invalid,
+        // use 0, which matches no delivery. That affects only acknowledgements that also publish messages, because
+        // plain ones ignore both values.
         let receipt = Receipt {
             consumer: time_ns.parse().map_or(0, |ns: u64| ns % 1_000),
             offset,

@@ -115,10 +115,9 @@ impl StreamTarget {
         rights: &Rights,
     ) -> Result<MessageDraft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
-        // If the subject ends in `>`, check the rights again, this time with the subject as a pattern. For example, a
-        // right to `a.*` covers the literal subject `a.>`, which has two parts. But an expectation (a `Nats-Expected-*`
-        // header) treats `a.>` as a wildcard. The expectation would then also apply to `a.b.c`, and the right to `a.*`
-        // does not cover that subject.
+        // If the subject ends in `>`, also check the rights for it as a pattern, because `Nats-Expected-*` headers
+        // treat it as one. For example, a right to `a.*` covers the literal subject `a.>`. But such a header would then
+        // also apply to `a.b.c`, which that right does not cover.
         if draft.subject.ends_with('>') {
             rights.check_in_stream(
                 SubjectUse::publish(&self.name, Some(&draft.subject)),
@@ -262,8 +261,8 @@ impl StreamTarget {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // A watcher must have time to see this message, because it can expire without leaving a delete marker. So
-            // raise its TTL to at least the TTL of the stream's delete markers.
+            // Keep the message at least as long as the stream's delete markers. It can expire without leaving a marker,
+            // so a watcher needs time to see the message itself.
             if let Some(least) = self
                 .config
                 .delete_marker_ttl_seconds()
@@ -318,8 +317,8 @@ impl StreamTarget {
         draft.rules.expect_id = headers::header_value(&draft.block, "Nats-Expected-Last-Msg-Id")
             .map(|id| record_id(id).into_owned());
         if draft.rules.expect_id.is_some() {
-            // Require the right to publish to all subjects, because a failed expectation reveals the id of the stream's
-            // newest message.
+            // Require the right to publish to all subjects, because if the client expects the wrong id, the error
+            // reveals the id of the stream's newest message.
             rights.check_in_stream(SubjectUse::publish(&self.name, Some(">")), &self.subjects)?;
         }
         Ok(())

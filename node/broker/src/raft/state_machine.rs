@@ -299,8 +299,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         ))
     }
 
-    /// Applies committed entries. An entry without bytes is a placeholder from [`LogStore`]'s `entries_stream`. For a
-    /// placeholder, this method reads all unapplied entries up to its index from the log, and applies those.
+    /// Applies committed entries. [`LogStore`]'s `entries_stream` can pass a placeholder, which is an entry without
+    /// bytes. This method then reads the unapplied entries up to that index from the log.
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,

@@ -199,7 +199,7 @@ impl Controls {
         Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
-    /// Returns the log index before which the data of all entries has been erased from this node's files.
+    /// Returns a log index. The data of all earlier entries has been erased from this node's files.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erased_before().await?)
     }

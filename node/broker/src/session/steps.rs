@@ -38,9 +38,8 @@ fn expired_refusal(expiry: Expiry) -> GroupRefusal {
 }
 
 impl Session {
-    /// Looks up the job that `of` identifies, and calls `read` with the job's serial (its internal number). If `of` is
-    /// a receipt, checks the receipt and calls `read` without releasing the state's lock, so the job cannot be deleted
-    /// in between.
+    /// Finds the job that `of` identifies, and calls `read` with its serial number. If `of` is a receipt, the state
+    /// stays locked from the receipt's check until `read` returns, so the job cannot be deleted in between.
     async fn read_job<T>(
         &self,
         queue: &str,
@@ -109,8 +108,8 @@ impl Session {
             .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
             .await?;
         for (at, offset) in notes {
-            // A step's value is stored in a separate record, its note. If the note is missing, the job was just
-            // deleted. Fail in that case, so that the caller does not mistake the missing value for an empty value.
+            // Each step's value is stored in a separate record. If that record is missing, the job was just deleted.
+            // Fail, so that the caller does not take the value to be empty.
             let (step, note) = (
                 &mut page.steps[at],
                 &loaded.get(&offset).ok_or(FetchError::Incomplete)?.record,
@@ -121,8 +120,8 @@ impl Session {
         Ok(Some(page))
     }
 
-    /// Returns a page of the child jobs in a join. A *join* is the set of children that a parent job listed in one
-    /// call. Returns `None` for an unknown job or join.
+    /// Returns a page of the child jobs that a parent job listed in one call. Such a set of children is called a
+    /// *join*. Returns `None` for an unknown job or join.
     pub async fn children(
         &self,
         queue: &str,

@@ -36,8 +36,8 @@ const DELIVER_AND_ACK_BYTES: u64 = 384;
 /// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
 /// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
-/// The disk reserve includes the delayed jobs of at most this many topics. A delayed job in any other topic is included
-/// only once it is due.
+/// Maximum number of topics whose delayed jobs count towards the disk reserve. In further topics, a job counts only
+/// once it is due.
 const MAX_COUNTED_DELAY_TOPICS: usize = 1_024;
 /// The most disk space that is reserved for workers to drain the queues on a full disk. This amount is enough for any
 /// backlog, because cleaning can free the space of done jobs long before the reserve runs out.
@@ -126,9 +126,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
     // Reserve space for a large snapshot even before the first job arrives, because the disk could be full by then. A
     // small snapshot needs no extra space, because it fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
-    // Make sure that the largest message can be appended on a full disk, where a follower refuses any append above a
-    // quarter of its reserve. So if the message size limit is above the default, add five times the difference to the
-    // reserve.
+    // On a full disk, a follower refuses any append larger than a quarter of its reserved space. The largest message
+    // must still fit. So for each byte by which the message size limit exceeds the default, reserve five more bytes.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
         log.reserve_extra(for_appends + consuming_bytes);
@@ -160,8 +159,8 @@ impl DiskSpace {
         Some(step.clamp(self.min_cleaning_step_bytes(), 2 * self.log.reserve_bytes()))
     }
 
-    /// Returns the bytes written to the newest log file. After an attempt to seal that file, only the bytes since the
-    /// attempt count.
+    /// Returns the number of bytes written to the newest log file. If the node has already tried to end (seal) that
+    /// file, counts only the bytes written since.
     pub(crate) fn unsealed_bytes(&self) -> u64 {
         let (first_index, bytes) = self.log.segments().pop().unwrap_or_default();
         match *self.sealed_at.lock() {
@@ -183,8 +182,8 @@ async fn seal_file_if_full(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // Older log formats have no `Seal` entry, which would end the index segment too. So only start a new log file.
-        // That still frees space sooner, because log cleaning can delete only whole files.
+        // Older log formats have no `Seal` entry, so the index segment cannot be ended early. Just start a new log
+        // file. That alone frees space sooner, because log cleaning deletes only whole files.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
@@ -233,8 +232,8 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // While the disk is full, never lower the estimated snapshot size. To free space, log cleaning must write a
-        // snapshot of an earlier state. If a queue is draining, that snapshot is larger than one of the present state.
+        // While the disk is full, never lower the estimated snapshot size. Log cleaning frees space by writing a
+        // snapshot of an earlier state, and that state can be larger, because the queues might have drained since.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -110,11 +110,11 @@ impl Forwarder {
             let Some(mut batch) = batch.refuse_above_format(readable) else {
                 continue;
             };
-            // Formats before `REVOCATIONS_FORMAT` omit the records' senders. So use at least that format whenever the
-            // leader can read it.
+            // Encode in at least `REVOCATIONS_FORMAT` if the leader can read it, because older formats omit the
+            // records' senders.
             //
-            // Do not go by the log's format alone, because the cluster can have switched without this node knowing yet.
-            // Too new a format is harmless, because the leader re-encodes the records.
+            // The cluster could already use that format without this node knowing yet. If it does not, no harm is done:
+            // the leader re-encodes the records.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {

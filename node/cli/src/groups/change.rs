@@ -226,11 +226,11 @@ fn summary(config: &GroupConfig) -> String {
     )
 }
 
-/// Returns the group's offset after a seek to `requested`. If `requested` is beyond the topic's end, that is the offset
-/// of the next new record.
+/// Returns the offset at which a seek to `requested` has put the group. That is `requested`, or the offset of the next
+/// new record if `requested` is beyond the topic's end.
 ///
-/// The reply to a seek does not contain the offset, so this function reads the group's current position. If the group
-/// has already moved past `requested`, returns `requested`.
+/// The reply to a seek does not contain the offset, so this function reads the group's current position. The group
+/// could have advanced since, so the result is capped at `requested`.
 async fn position_after_seek(requested: u64, topic: &str, group: &str, client: &Client) -> u64 {
     let groups = client.groups(Some(topic)).await.unwrap_or_default();
     let is_it = |line: &&GroupLine| line.topic == topic && line.group == group;

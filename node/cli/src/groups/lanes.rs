@@ -37,7 +37,7 @@ pub(crate) enum LanesAction {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LaneChange {
-    /// The lane: the start of its jobs' keys. `(none)` has the jobs without a key
+    /// The lane's name, which is the prefix of its jobs' keys. Use `(none)` for the jobs without a key
     #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
     lane: String,
     #[command(flatten)]

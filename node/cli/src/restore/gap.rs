@@ -1,7 +1,7 @@
-//! Measures the *gap*: the time from the last reading of a backup's replicated clock until now.
+//! Measures the *gap*: the time that has passed since the last log entry of a backup advanced the replicated clock.
 //!
-//! The replicated clock advances only with log entries. So if the cluster was idle, the gap begins long before the
-//! backup was taken. The newest record with a timestamp provides the offset between the replicated clock and wall time.
+//! If the cluster was idle, that entry is much older than the backup itself. To convert the replicated clock to wall
+//! time, the code uses the newest record that has a timestamp.
 
 use chrono::Utc;
 use wiber_protocol::{
@@ -61,8 +61,8 @@ impl Gap {
             }
         } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
             self.format = self.format.max(Upkeep::log_format(&payload));
-            // An earlier restore wrote this `Gap` entry, and has already accounted for its `ms`. Add them to `lead_ms`,
-            // so that this restore does not count them again.
+            // An earlier restore wrote this entry to make up for `ms` of downtime. Add that time to `lead_ms`, so that
+            // this restore does not count it again.
             if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
                 self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
             }
@@ -81,7 +81,7 @@ impl Gap {
         })
     }
 
-    /// Returns the log entry that tells the restored cluster how much time has passed since the backup's clock stopped.
+    /// Returns the log entry that tells the restored cluster how much time has passed since the end of the backup.
     /// Returns `None` if the log's format is older than `RESTORE_FORMAT`, which introduced that entry.
     pub(super) fn entry(&self) -> Option<Entry> {
         let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;

@@ -21,8 +21,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Address, State};
 
-/// The size limit of a block. Delayed messages and the records of the jobs' notes topic are read out of order, so their
-/// blocks use `SMALL_BLOCK_BYTES` instead.
+/// The size limit of a block. Delayed messages and the jobs' results, errors and step values are read out of order, so
+/// their blocks use `SMALL_BLOCK_BYTES` instead.
 const BLOCK_BYTES: usize = 64 << 10;
 const SMALL_BLOCK_BYTES: usize = 1 << 10;
 const RECORD_OVERHEAD_BYTES: usize = 64;

@@ -34,8 +34,8 @@ const NATS_CONFIG_LINES: &str =
     "# A node starts without a NATS port that another program has.\nnats: { optional: true }\n";
 const HOST: &str = "127.0.0.1";
 
-/// Returns the path of a valid configuration whose ports are free. Also returns the configuration's optional NATS ports that
-/// another `wiber up` has claimed. Creates the file if there is none.
+/// Finds or creates a valid configuration file whose ports are free. Returns its path, and those of its optional NATS
+/// ports that another `wiber up` has claimed.
 pub(super) fn config(
     options: &UpOptions,
     claims: &mut ClaimedResources,
@@ -67,8 +67,7 @@ pub(super) fn config(
     {
         bail!("--node-port is for a new configuration; change the ports in {name}");
     }
-    // Check only the stopped nodes. Nodes that already run with this data are not started again: the gateway takes them
-    // over.
+    // Check only the stopped nodes. The gateway takes over the running ones, and does not start them again.
     let stopped: Vec<_> = (file.nodes.iter())
         .filter(|node| !is_running(&options.data_root, node))
         .collect();
@@ -296,8 +295,8 @@ fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
         .filter(move |nats| !nats_block(*nats).any(is_own))
 }
 
-/// Claims a block of free NATS and monitoring ports, and returns the first NATS port. `first` is the first node's
-/// client port; the block avoids the ports derived from it.
+/// Claims a block of free NATS and monitoring ports, and returns the first NATS port. Avoids the nodes' other ports,
+/// which start at `first`.
 fn first_nats_port(first: u16, claims: &mut ClaimedResources) -> anyhow::Result<u16> {
     let mut claim = |nats: &u16| {
         let all = |claims: &mut ClaimedResources| nats_block(*nats).all(|port| claim_free(port, claims));

@@ -70,7 +70,7 @@ pub(super) struct MemberTask {
     pub(super) meter: Option<Arc<dyn Meter>>,
     pub(super) worker: Option<Arc<WorkerInfo>>,
     pub(super) nacks: mpsc::Receiver<Nack>,
-    /// The callers of the nacks that the node has not answered yet on this connection, oldest first.
+    /// The callers that wait for the node to answer their nacks on this connection, oldest first.
     pub(super) unanswered: VecDeque<Waiter>,
 }
 
@@ -132,8 +132,8 @@ impl MemberTask {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
-            // If the member has joined before, only a denied login on every node makes it give up at once. So forget
-            // the denials after any other kind of failure: a node that is down now might accept the login later.
+            // A member that has joined before gives up here only if every node denies its login. Any other failure
+            // resets the list of denials, because a node that is down now might accept the login later.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.record_disconnect(node, &reason, self.client.nodes.count()) {
@@ -265,8 +265,8 @@ impl MemberTask {
             self.group,
             self.topic
         );
-        // The restart could have removed the group, and the member would then create it again when it joins. Choose a
-        // start position that gives such a new group the records published meanwhile.
+        // If the restart has removed the group, joining creates it again. Choose the start position so that the new
+        // group does not miss the records published meanwhile.
         self.options.start = match self.options.start {
             SubscribeStart::New => unseen,
             SubscribeStart::From(_) => SubscribeStart::Beginning,
@@ -293,8 +293,8 @@ impl MemberTask {
         let node = client.nodes.get(at);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node, ConnectionPurpose::Changes).await?;
-        // First revoke the earlier connections that left a change unanswered. Otherwise a delayed request to join, sent
-        // on one of them, could create the group again or undo a change of the group's timeouts.
+        // First make the cluster refuse requests from this client's lost connections. Otherwise a delayed join request
+        // on one of them could create the group again, or undo a change of its timeouts.
         let revoked = client
             .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
             .await;

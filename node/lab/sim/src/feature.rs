@@ -56,8 +56,8 @@ impl Feature {
     }
 }
 
-/// Returns the pairs of features that `seed` tests, each in random order. `FullDisk` and `Cancel` are never moved to
-/// the front, because no other feature could begin after them.
+/// Returns the pairs of features that `seed` tests, each in random order. A pair is not swapped if that would put
+/// `FullDisk` or `Cancel` first, because no other feature could begin after them.
 pub(crate) fn pairs_of(seed: u64) -> Vec<Pair> {
     let (dice, all) = (Dice::new(seed, "pairs", 0), Feature::ALL);
     let table = (0..all.len()).flat_map(|second| (0..second).map(move |first| [all[first], all[second]]));

@@ -39,8 +39,8 @@ use crate::{
 const QUEUE: &str = "jobs";
 /// The topic of a competing publisher, which uses up any disk space that the queue frees.
 const NEIGHBOUR_TOPIC: &str = "logs";
-/// A large topic that is never deleted. To reclaim the space that the workers use, log cleaning must copy this topic.
-/// Under its usual rules, log cleaning would never copy so much data to free so little space.
+/// A large topic that is never deleted. It forces log cleaning to copy much data in order to free little space, which
+/// its usual rules would not allow.
 const ARCHIVE_TOPIC: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
@@ -56,8 +56,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs might
 /// need the disk space that it occupies.
 const NEIGHBOUR_LIFETIME: Duration = Duration::from_secs(40);
-/// In some seeds, the workers at first spend this long causing writes without finishing any job. That uses up the
-/// emergency disk space that is reserved for workers.
+/// In some seeds, the workers spend this long at the start without finishing any job. The writes that they cause use up
+/// the emergency disk space that is reserved for workers.
 const WASTED_WRITES_DURATION: Duration = Duration::from_secs(6);
 
 /// Creates the cluster of this scenario.
@@ -69,8 +69,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        // Set the reserve's size explicitly, because a group's history must fit into the reserve. The simulated disks
-        // are small, but the history is as large as on a real node.
+        // Set the size of the disk's reserved space explicitly, because a group's history must fit into it. The
+        // simulated disks are small, but the history is as large as on a real node.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster

@@ -1,4 +1,4 @@
-"""Collects the messages to commit together with the end of a job or of a step.
+"""Collects the messages that are committed when a job or a step ends.
 
 Refuses a message that would make that commit exceed the size limits.
 """
@@ -14,7 +14,7 @@ _MIB = 1 << 20
 
 
 class Limits(NamedTuple):
-    """The limits of a cluster. An older node does not report them, and is assumed to have the highest limit."""
+    """The limits of a cluster. An older node does not report them, so the highest possible values are assumed."""
 
     messages: int = MAX_BATCH
     message_bytes: int = 8 * _MIB

@@ -184,8 +184,8 @@ class Cluster:
     async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
         """Calls `older` to build the request for a cluster before log format 5.
 
-        If `older` returns nothing, the call needs format 5, so this checks whether the cluster has been upgraded
-        meanwhile. Returns `None` if it has, and raises if it has not.
+        If there is no such request, the call needs format 5. This method then asks the cluster for its format
+        again. It returns `None` if the cluster has been upgraded, and raises otherwise.
         """
         if not (request := older()):
             await self._ask_format(link)
@@ -214,8 +214,8 @@ class Cluster:
                 try:
                     await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
                 except NodeFailed as failure:
-                    # Raise a new failure without `may_be_done`. Only the `REVOKE` was sent, so the caller's own change
-                    # cannot take effect.
+                    # Raise a new failure that lacks the flag `may_be_done`, because the caller's own change was never
+                    # sent.
                     raise NodeFailed(str(failure)) from None
                 self._lost_senders.difference_update(names)
 
@@ -271,8 +271,8 @@ class Cluster:
             self._next = leader
             return await self.open(asks_format, seeks_leader=False)
         if not asks_format:
-            # Learn the members here, because a client that only subscribes has no shared connection that would track
-            # them.
+            # Discover the cluster's members here. Normally the shared connection tracks them, but a client that only
+            # subscribes has none.
             threads.spawn(self._add_member_addresses(connection.members))
         self._connections.add(connection)
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
@@ -373,8 +373,8 @@ class Cluster:
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
             # Also switch to a new cluster if a majority of the last known members reports it, and no address disagrees.
-            # The vote above is not enough: it also counts former members, which never answer, so it might never accept
-            # a restored cluster.
+            # The vote above might never accept a restored cluster, because its majority also counts former members,
+            # which never answer.
             moved = [vote for vote in votes if vote.address in self._members]
             if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
                 self._change_to(moved[0])

@@ -37,7 +37,9 @@ async def excludes_others(cluster: Cluster, job: Record) -> bool:
 
 
 async def warn_of_dropped_successor(cluster: Cluster, job: Record, title: str, messages: Sequence[Message]) -> None:
-    """Warns if a step enqueues a job under its own job's unique name. Log format 5 drops such a job as a duplicate."""
+    """Warns if a step enqueues a new job with the unique name of the running job. Log format 5 drops the new job as
+    a duplicate.
+    """
     own = [of.terms for of in messages if of.topic == job.topic and b" --on-duplicate " not in of.terms]
     names = [unquote(terms.split()[1]) for terms in own if terms.startswith(b" --unique ")]
     try:

@@ -24,7 +24,10 @@ export interface ScheduleOptions<Data> {
   key?: string;
   /** With "skip", a run is skipped if the previous run's job has not ended yet. The default is "allow". */
   overlap?: "allow" | "skip";
-  /** The name of each run's job, which selects its task. The default is none. */
+  /**
+   * The name given to the job of each run. It selects the task that handles the job. By default, the job has no
+   * name.
+   */
   jobName?: string;
 }
 

@@ -128,8 +128,8 @@ impl Responder<'_> {
         Reply::Pong.write(&mut self.out);
     }
 
-    /// Answers `HOLD` or `TAKEN`. `change` applies the command to the group member. It returns whether the node now
-    /// extends the deadlines of the member's records on the member's behalf.
+    /// Answers `HOLD` or `TAKEN`. The closure `change` applies the command to the group member, and returns whether the
+    /// node now extends the member's deadlines automatically.
     pub(super) fn answer_hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
         match self.membership(&key.topic, &key.name) {
             Ok(found) => {
@@ -149,8 +149,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Sends the pending answers, and then waits until this connection's commands to nack a job, or to drain or leave a
-    /// group, are committed. The node answers those commands without waiting for their commit.
+    /// Sends the pending answers. Then waits until this connection's earlier member commands are committed: nacking a
+    /// job, draining, and leaving a group. The node answers those commands before they are committed.
     pub(super) async fn await_member_changes(&mut self) -> Result<(), Disconnected> {
         if std::mem::take(&mut self.has_member_changes) {
             Box::pin(self.wait(self.session.await_member_changes())).await?;
@@ -192,9 +192,8 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // If the pull was committed together with the worker's previous command, its job becomes ready after one yield
-        // to the scheduler. So yield before flushing. The previous command's answer and the job are then sent in one
-        // write.
+        // Yield before flushing, so that the job goes out in the same write as the answer to the worker's previous
+        // command. If both were committed together, one yield is enough for the job to become ready.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;
         }

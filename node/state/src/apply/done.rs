@@ -2,8 +2,8 @@
 //!
 //! A record is deleted when three conditions hold: a group has finished it, no other consumer needs it, and `keep_done`
 //! has passed. If all three hold when a worker's answer is applied, the record is deleted at once. Otherwise it is
-//! marked as *ended*. Each topic has a *cursor*, a background scan that checks these records again once they are old
-//! enough (`topic/ends.rs`).
+//! marked as *ended*, and a background scan (the topic's *cursor*) checks it again once it is old enough. See
+//! `topic/ends.rs`.
 
 use std::sync::Arc;
 
@@ -236,7 +236,7 @@ impl State {
 
     /// Deletes each record in `offsets` that is finished, is old enough, and is no longer needed by any consumer.
     ///
-    /// `ends` says that all of these records have just been finished. `by` is the consumer that has just stopped
+    /// Pass `ends` as true if all of these records have just been finished. `by` is the consumer that has just stopped
     /// needing them.
     fn delete_if_done(
         &mut self,
@@ -280,9 +280,8 @@ impl State {
         });
     }
 
-    /// Returns whether `incoming` more records would bring the cluster to 90% of its limit on tracked records, which
-    /// are those that it indexes one by one. From 90% on, finished records are deleted early, to leave room for new
-    /// records with keys.
+    /// Returns whether `incoming` more records would bring the cluster to 90% of its limit on individually indexed
+    /// records. From then on, finished records are deleted early, to make room for new records with keys.
     pub(crate) fn is_near_tracking_limit(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10

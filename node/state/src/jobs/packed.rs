@@ -18,15 +18,15 @@ pub(crate) struct PortableCard {
     pub slot: Slot,
     /// The job's stored state, without the texts of its result, errors and steps.
     ///
-    /// The hashes of the job's unique name and key normally depend on the queue's number. Here they are computed as if
-    /// that number were 0.
+    /// The job's unique name and its key are normally hashed together with the queue's number. Here, 0 replaces that
+    /// number.
     pub card: Card,
     /// The text of each label.
     texts: Vec<Option<String>>,
 }
 
-/// Identifies a job's result, one of its errors, or one of its step values. Each of these is stored as a separate
-/// record. `Error` has an index into the job's `runs`, and `Step` an index into its `steps`.
+/// Identifies a job's result, one of its errors, or one of its step values. Each is stored as a separate record.
+/// `Error` contains an index into the job's `runs`, and `Step` contains an index into its `steps`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NotePlace {
     Result,
@@ -193,8 +193,8 @@ impl Jobs {
         is_valid
     }
 
-    /// Makes the jobs of a restored queue visible. Also schedules a pass over them, which sets when each job's stored
-    /// state is removed.
+    /// Makes the jobs of a restored queue visible. Also schedules a scan of these jobs, which decides when to remove
+    /// each job's stored state.
     pub(crate) fn activate_restored_cards(&mut self, number: u64) {
         self.edit(number, |register| {
             (register.is_arriving, register.unreviewed) =

@@ -1,9 +1,10 @@
-//! Looks up the jobs of a queue. A lookup combines what is stored about the job itself (its *card*) with the state of
-//! the queue's consumer group and topic.
+//! Looks up the jobs of a queue. A lookup combines the job's stored state (its *card*) with the state of the queue's
+//! consumer group and topic.
 //!
-//! The data, results and errors of jobs are in the log, not in the state. So a lookup returns a [`JobView`], which says
-//! where to read them. A *released result* is one that is stored the way earlier releases do it: as a message in the
-//! topic `results.<queue>`.
+//! A job's data, result and errors are in the log, so a lookup returns a [`JobView`] that says where to read them.
+//!
+//! Earlier releases store a result as a message in the topic `results.<queue>`. The code calls that a *released
+//! result*.
 
 mod overview;
 mod search;
@@ -45,8 +46,8 @@ pub struct JobView {
     /// The reason for the last attempt's failure, in the form of [`ListedJob::reason`]. For a dead job, the caller must
     /// read the reason from the dead letter at `letter` instead.
     pub reason: Option<String>,
-    /// The offset of the job's dead letter, from which the caller can read the end of the last attempt's error text.
-    /// `None` if that error is stored in a record of its own (see `errors`).
+    /// The offset of the job's dead letter, which holds the last part of the last error text. `None` if that error has
+    /// its own record (see `errors`).
     pub letter: Option<u64>,
     pub due: Option<DueTime>,
     /// How long the job was delayed before it received its offset.
@@ -85,8 +86,8 @@ impl State {
         (self.clock_ms < at_ms + EARLY_REMOVAL_NOTICE_MS).then_some(kept_ms)
     }
 
-    /// Returns the offset from which the queue stores a state (a card) for each job. Jobs below this offset cannot be
-    /// looked up by id. Returns `None` if no such job remains.
+    /// Returns the first offset at which jobs can be looked up by id. Older jobs cannot, because the queue stores no
+    /// state (card) for them. Returns `None` if no older job remains.
     pub fn first_offset_with_cards(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.register_number(queue)?);
         self.older_job_below(register, u64::MAX)
@@ -96,18 +97,19 @@ impl State {
     /// Finds a job by its id or serial. `now_ms` is the node's estimate of the replicated clock.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // The job's stored state may not know about its result, so also search `results.<queue>` by id. This finds a
-        // result that was stored separately from the job's acknowledgement, or before the queue began to track each
+        // A job can have a result that its stored state does not mention, so also search `results.<queue>` by id. This
+        // happens if the result was stored separately from the acknowledgement, or before the queue began to track each
         // job's state.
         let since_ms = match &known {
             Some(view) if view.details.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // The request asks for one specific job by its serial number, and that job is unknown. Do not search by id
-            // instead: that could find the result of another job with the same id.
+            // No job has the requested serial number. Do not fall back to the id, which could find another job's
+            // result.
             //
-            // A job from before the queue began to track each job's state is the exception. It can be found only by id.
+            // The exception is a job enqueued before the queue began to track each job's state. Only its id can find
+            // it.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.register_number(queue).is_none_or(|number| {
                     Slot::from_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -160,8 +162,8 @@ impl State {
         let standing = self
             .job_status_and_listing(number, slot, card.as_ref(), now_ms)
             .or_else(|| {
-                // The job may have ended before the queue began to store a state (a card) for each job. The consumer
-                // group still remembers some of those jobs, so ask it.
+                // The job might have ended before the queue began to store each job's state. Ask the consumer group,
+                // which still remembers some of those jobs.
                 let offset = slot
                     .offset()
                     .filter(|offset| card.is_none() && *offset < register.first_offset)?;
@@ -199,8 +201,8 @@ impl State {
         )
     }
 
-    /// Returns the serial number of the newest job with this id. If an enqueue with this id was dropped as a duplicate
-    /// of another job, returns that job's number.
+    /// Returns the serial number of the newest job with this id. If the job was dropped as a duplicate of another job,
+    /// returns the other job's serial number.
     fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
         let queue = &self.jobs.register(number).queue;
         let sought = Record {
@@ -226,8 +228,8 @@ impl State {
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
-    /// Returns the scope under which the dedup window stores the queue's *aliases*. An alias is stored when an enqueue
-    /// is dropped as a duplicate of another job. It maps the dropped id to that job's serial number.
+    /// Returns the namespace for the queue's *aliases* in the table of recently seen ids. When a job is dropped as a
+    /// duplicate, an alias maps its id to the serial number of the existing job.
     pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
@@ -438,8 +440,8 @@ impl State {
         }
     }
 
-    /// Returns the highest offset below `end` that could hold an *older* job: one that was enqueued before the queue
-    /// began to store a state for each job.
+    /// Returns the highest offset below `end` that could hold a job from before the queue began to store each job's
+    /// state.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self

@@ -79,9 +79,8 @@ impl RowTable {
         self.lanes.iter().find(|index| index.parts == parts)
     }
 
-    /// Extends the index of lanes (key prefixes with `parts` parts) to all rows below the offset `end`. Creates the
-    /// index if needed. Afterwards the caller must not add rows below `end` to the table, because the index would miss
-    /// them.
+    /// Creates or extends the index of lanes, so that it covers all rows below the offset `end`. A lane is a key's
+    /// first `parts` parts. Do not add rows below `end` afterwards, because the index would miss them.
     pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
         let mut all = std::mem::take(&mut self.lanes);
         let index = match all.iter().position(|index| index.parts == parts) {

@@ -45,7 +45,7 @@ impl ByPriority {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PriorityIndex {
-    /// The index for the whole topic. `ByPriority` groups rows by name, so all rows are listed under the name `""`.
+    /// The index for the whole topic. `ByPriority` needs a name for each row, so all rows get the name `""`.
     all: ByPriority,
     keys: ByPriority,
 }

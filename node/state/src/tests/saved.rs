@@ -7,8 +7,8 @@ fn saved_state_from(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
     SavedState::new(decoded.checkpoint, decoded.deltas, purpose).unwrap()
 }
 
-/// Each index file is a patch on the state that the earlier files describe. Retention can replace those earlier files
-/// with a snapshot. So each patch must apply to the snapshot as well as to the files.
+/// Each index file is a patch on top of the earlier files. Retention can replace those files with a snapshot, so the
+/// patch must also work on top of that snapshot.
 #[test]
 fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
     for seed in 0..4 {

@@ -43,8 +43,8 @@ pub(crate) enum Keys {
     Matching(Pattern),
 }
 
-/// The remaining work of a purge: to delete the records in `next..before` that match `keys`, except the newest `keep`
-/// of them.
+/// What remains of a purge: deleting the records in `next..before` that match `keys`. The newest `keep` matching
+/// records are spared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Purge {
     pub keys: Keys,
@@ -136,8 +136,8 @@ impl Topic {
         is_complete
     }
 
-    /// Lowers `purge.before` to exclude the newest `purge.keep` selected records. Returns false if `work` runs out
-    /// first.
+    /// Protects the newest `purge.keep` matching records from the purge, by lowering `purge.before`. Returns false if
+    /// the budget `work` runs out first.
     fn exclude_kept_records(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> bool {
         if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
             purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);

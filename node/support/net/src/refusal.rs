@@ -17,7 +17,8 @@ use wiber_protocol::line::Reply;
 /// Maximum number of refused connections that one port keeps open while their clients read the refusal. Beyond this
 /// limit, a connection is answered and closed at once, so a client that is still sending can miss the answer.
 pub const MAX_REFUSALS: usize = 8;
-/// How long a refused connection stays open for the client's request, and then for the client to read the answer.
+/// How long a refused connection waits for the client's request. It then waits as long again for the client to read the
+/// answer.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The answer to a connection beyond the maximum. Then the connection is closed.

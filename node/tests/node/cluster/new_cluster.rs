@@ -111,8 +111,8 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, survivor), new);
 
-    // Start the survivor once without `--force-new-cluster`. That must make the option usable again for the next loss
-    // of the majority.
+    // Start the survivor once without `--force-new-cluster`. After that, the option must work again when the majority
+    // is next lost.
     cluster.kill(survivor);
     cluster.start_node(survivor);
     cluster.settled_history("t");

@@ -98,8 +98,8 @@ fn a_late_record_is_delivered_and_marked() {
         let record = parse_record(&conn.line());
         assert_eq!((&record["id"], record.get("late")), (&"in-time".into(), None));
     }
-    // Try to get a record published before the restarted node has synchronised its clock, which makes the record late.
-    // If the clock is synchronised first, restart the node and try again.
+    // Publish through the restarted node before it has synchronised its clock, so that the record is late. If the node
+    // synchronises first, restart it and try again.
     let mut sent = 0;
     let late = wait_for("a record from before the synchronisation", TIMEOUT, || {
         cluster.kill(behind);

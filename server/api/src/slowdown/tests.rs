@@ -62,8 +62,8 @@ fn analyse_running_time(seed: u32, name: &NameFigures, deploys: &[i64]) -> Runni
     RunningTime::from_figures("q", name, &marks.collect::<Vec<_>>(), now_ms(seed)).unwrap()
 }
 
-/// Checks the detected slowdown for 20 seeds. `expected` is `(time of the rise, running time before the rise)`, or
-/// `None` if no slowdown must be found.
+/// Checks the detected slowdown for 20 seeds. `expected` is `(when the jobs became slower, their running time before
+/// that)`. With `None`, the analysis must not report a slowdown.
 #[track_caller]
 fn check_slowdown(every_s: usize, phases: &[Phase], deploys: &[i64], expected: Option<Phase>) {
     for seed in 0..20 {
@@ -142,7 +142,7 @@ fn a_deploy_at_another_time_is_not_blamed() {
 
 #[test]
 fn a_deploy_late_in_the_first_slow_period_is_named() {
-    // The period from 100 s to 90 s ago has only slow attempts, as after a gap without workers.
+    // Every attempt between 100 s and 90 s ago is slow. This can happen when no worker ran just before.
     let name = synthetic_day(0, 1, &[(400, 100), (101, 1_000)], STEADY_NOISE);
     let slowdown = analyse_running_time(0, &name, &[93]).slowdown.unwrap();
     assert_eq!(slowdown.version.as_deref(), Some("93"));

@@ -11,7 +11,8 @@ use wiber_protocol::{
 
 use super::EventText;
 
-/// Nodes that start together wait for each other for a moment. A wait is listed only after this time.
+/// A node that waits for others is listed as an event only after this time, because a short wait is normal when nodes
+/// start together.
 const USUAL_WAIT_MS: u64 = 2_000;
 
 /// Compares two successive statuses of a node and returns a cluster event for each important change. Leaves out warnings

@@ -1,4 +1,4 @@
-//! Lists the dead letters of a group without their contents, and publishes a dead letter again.
+//! Routes for a group's dead letters: listing them without their contents, and republishing one.
 
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
@@ -27,7 +27,7 @@ const MAX_READS: usize = 5;
 const PREVIEW_CHARS: usize = 160;
 /// Maximum total size of the dead letters that are read. If the letters are larger, fewer of them are listed.
 const MAX_READ_BYTES: usize = 1 << 20;
-/// A list is read again after this time, or when the group has a new dead letter.
+/// A cached list of dead letters expires after this time, or as soon as the group has a new dead letter.
 const CACHE_LIFETIME: Duration = Duration::from_secs(10);
 /// Timeout for reading the dead letters. After the timeout, the report is sent without them.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,8 +120,10 @@ async fn read_open(
     Ok(letters)
 }
 
-/// Describes a dead letter. Returns `None` if `record` is not a dead letter of `group`. Only fixed values are allowed
-/// as `reason`: every role sees the reason, and anybody can publish arbitrary text to a dead-letter topic.
+/// Describes a dead letter, or returns `None` if `record` is not a dead letter of `group`.
+///
+/// Accepts only known values for `reason`, because it is shown to all users, and anybody can publish arbitrary text to
+/// a dead-letter topic.
 fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
     let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {

@@ -234,8 +234,8 @@ async fn steer(
         || filter.name.is_some()
         || filter.state.is_some()
         || filter.since_ms.is_some();
-    // The request must have a filter or `all`, but not both. `until_ms` is special: it is enough as a filter on its
-    // own, but can also be combined with `all`.
+    // The request must have a filter or `all`, but not both. The exception is the filter `until_ms`, which can be
+    // combined with `all`.
     if all == selects && (all || filter.until_ms.is_none()) {
         return Err(ApiError::invalid(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,

@@ -111,7 +111,7 @@ impl MemberCommand {
         }
     }
 
-    /// Returns the offsets of the records that the command concerns. No record has the offset 0.
+    /// Returns the offsets of the records that the command concerns. The offset 0 never refers to a record.
     fn offsets(&self) -> RangeInclusive<u64> {
         let offset = match self {
             Self::Ack { first, last } => return *first..=*last,

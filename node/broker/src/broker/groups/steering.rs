@@ -17,10 +17,10 @@ const MAX_JOBS_PER_COMMIT: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
-    /// Returns `Some((queue, has_news))` if the queue exists and already has the declared settings.
+    /// Returns the queue if it exists and already has the declared settings.
     ///
-    /// Besides its effective settings, a queue remembers the values that the application last declared. `has_news` is
-    /// true if this declaration would change those remembered values.
+    /// A queue also remembers the values that the application last declared. The returned flag is true if this
+    /// declaration would change them.
     pub(crate) fn matching_declared_queue(
         &self,
         name: &str,

@@ -90,9 +90,10 @@ pub(crate) enum DiscoveryAction {
 }
 
 impl DiscoveryAction {
-    /// Enforces the `cluster_id` in `cluster.yaml`, passed as `expected`. Turns every action that would create a
-    /// different cluster into a `Conflict`, so that a new, empty cluster cannot replace the expected cluster. Joining
-    /// an existing cluster with a different id stays allowed, because restoring a backup changes the id.
+    /// Keeps a new, empty cluster from replacing the `expected` one, which is the `cluster_id` in `cluster.yaml`. An
+    /// action that would create a different cluster becomes a `Conflict`.
+    ///
+    /// Joining an existing cluster with a different id is still allowed, because restoring a backup changes the id.
     fn without_founding(self, expected: ClusterId) -> Self {
         match self {
             Self::Adopt(ref formed) if formed.cluster_id == expected => self,

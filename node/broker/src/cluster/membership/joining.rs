@@ -27,8 +27,8 @@ use crate::{
     timings::Timings,
 };
 
-/// How long a joining node has to catch up with the log. After that, its join ends, so that another node can join. The
-/// slow node keeps the entries that it has copied, and asks to join again.
+/// The time limit for a joining node to catch up with the log. After that, another node can join instead. The slow node
+/// keeps the entries that it has copied, and asks to join again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handler of join requests. One node joins at a time.
@@ -133,8 +133,8 @@ impl JoinHandler {
         JoinReply::Accepted(formed)
     }
 
-    /// Removes a node from the membership after its join was refused, if the node is a learner and a voter has the same
-    /// name. Such a learner would never become a voter, and would otherwise stay a member forever.
+    /// Removes a learner whose join was refused, if a voter has the same name. That learner can never become a voter,
+    /// and would otherwise stay a member forever.
     fn remove_refused_learner(&self, replica: Arc<Replica>, join: &JoinRequest) {
         let (id, name) = (join.raft_id, join.member.name.clone());
         let known = replica.raft.state(|state| {

@@ -97,8 +97,8 @@ impl Replica {
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Listed)
             .await?
             .pop();
-        // The job was found by its id, so check only the filter's fields, not its search text. A text check could
-        // wrongly fail: searching for the id of a duplicate finds the original job, whose text lacks that id.
+        // The job was found by its id, so skip the check of the search text. That check could wrongly fail: the id of a
+        // duplicate leads to the original job, which does not contain that id.
         let job = job.filter(|job| matcher.matches_fields(job));
         Ok(job.map(|job| {
             Box::new((

@@ -57,12 +57,12 @@ impl TopicHash {
 /// Where a record is stored in the log, and the metadata that a reader needs in addition to the record's bytes.
 pub(crate) struct Row {
     pub offset: u64,
-    /// `place` is the position of the log entry that currently holds the record. `bytes` is the record's range within
-    /// that entry.
+    /// `place` is the position of the log entry that currently holds the record. `bytes` is the record's byte range
+    /// within that entry.
     pub place: FramePosition,
     pub bytes: Range<usize>,
     pub checksum: u32,
-    /// The record's final Lamport time minus the Lamport time that is encoded in the record.
+    /// Add this to the Lamport time that is encoded in the record to get the record's final Lamport time.
     pub lamport_gain: u64,
     /// The log entry that originally held the record.
     pub origin: LogId,

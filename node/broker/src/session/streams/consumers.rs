@@ -71,9 +71,9 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    /// Returns whether to show a consumer's filters to the user. Filters can reveal keys, so only two kinds of user see
-    /// them: users who are allowed to read from the consumer, and users who manage a durable consumer. The latter need
-    /// the filters to update the consumer.
+    /// Returns whether the user can see a consumer's filters, which can reveal keys. The user must be allowed to read
+    /// from the consumer. For a durable consumer, the right to manage it is also enough, because an update needs the
+    /// filters.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
             || (!config.durable_name.is_empty() && self.require_manage_durable(config).is_ok())

@@ -14,7 +14,7 @@ use crate::{
     session::Session,
 };
 
-/// The sums over the streams that a user may see, and the cluster's limits.
+/// The totals of the streams that a user is allowed to see. Also holds the cluster's limits.
 #[derive(Default)]
 pub struct Totals {
     pub streams: usize,

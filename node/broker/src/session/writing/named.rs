@@ -18,9 +18,8 @@ pub struct RecordNames {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
-    /// Copies of the messages that were sent with a job's step. They are kept so that `find_duplicates` can tell which
-    /// of them have a duplicate id if the step is refused. Each item is `(index of the step's record, index of the
-    /// message's record, message)`.
+    /// Copies of the messages that were sent with a job's step. If the step is refused, `find_duplicates` uses them to
+    /// find the duplicate ids. Each item is `(index of the step's record, index of the message's record, message)`.
     pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 
@@ -29,8 +28,8 @@ pub struct RecordNames {
 pub enum Request {
     Publish,
     Enqueue,
-    /// A record with a job's result or error, which comes right after the worker's answer to that job. The client gets
-    /// no separate reply for this record.
+    /// A record with a job's result or error. It directly follows the record that acknowledges or fails the job, and
+    /// gets no separate reply.
     Note,
     Group(GroupOp),
     /// A worker's answer to a delivery, which the worker identifies by its receipt.

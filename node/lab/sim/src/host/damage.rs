@@ -56,8 +56,8 @@ impl Host {
         if place == DamagePlace::Slot {
             let file = self.log_file(self.dice.pick(&["vote", "start"]));
             self.flip(&file, self.dice.pick(&[0, 4_096]) + self.dice.index(128));
-            // Kill the node, so that its next start repairs the damaged copy. Otherwise a later fault could damage the
-            // second copy, too, and the node would need `--rebuild`.
+            // Kill the node, so that its next start repairs the file. The file holds two copies of its data. If a later
+            // fault damaged the other copy too, the node would need `--rebuild`.
             return self.end_process(ProcessEnd::Kill);
         }
         let segments = replica.log().segments();

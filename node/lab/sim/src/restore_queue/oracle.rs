@@ -209,9 +209,8 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| RestoreLeftovers::from_host(host, self.name))
         };
-        // On a full disk, the cluster deletes the ended jobs of other queues early, together with their results. So
-        // accept fewer ended jobs than expected, and in that case also fewer `notes`, the records that hold the
-        // results.
+        // Accept fewer ended jobs than expected, because on a full disk the cluster deletes them early. Their results
+        // are deleted with them, so in that case also accept fewer result records (`notes`).
         let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)

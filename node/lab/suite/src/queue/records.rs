@@ -1,5 +1,4 @@
-//! Passes jobs with results through a queue with the default settings, and then searches the ended jobs that the queue
-//! has kept.
+//! Runs jobs that return results in a queue with the default settings, and then searches the ended jobs.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},

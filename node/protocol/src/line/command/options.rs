@@ -37,7 +37,7 @@ pub struct PublishOptions {
 }
 
 impl PublishOptions {
-    /// Parses `option` with its value at the start of `rest`. Returns the rest of the line.
+    /// Parses the value of `option` from the start of `rest`. Returns the rest of the line.
     pub(super) fn parse_option<'a>(&mut self, option: &str, rest: &'a str) -> Result<&'a str, LineError> {
         let usage = USAGE_PUBLISH;
         match option {

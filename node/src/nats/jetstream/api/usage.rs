@@ -51,9 +51,8 @@ impl JetStream {
         cluster
     }
 
-    /// Returns the `cluster` field for a stream or a consumer that is configured with `copies` replicas. Tools compare
-    /// the number of listed replicas with `copies`, so surplus replicas are left out. Replicas that are not current are
-    /// left out first.
+    /// Returns the `cluster` field for a stream or a consumer that is configured with `copies` replicas. Lists at most
+    /// that many, because tools compare the two numbers. Prefers the replicas that are up to date.
     pub(super) fn describe_replicas(&self, copies: usize) -> Value {
         let mut cluster = self.describe_cluster();
         if let Some(replicas) = cluster.get_mut("replicas").and_then(Value::as_array_mut) {

@@ -80,7 +80,7 @@ impl Filters {
         })
     }
 
-    /// Returns the consumers whose filters could match some of the same subjects as `filters`.
+    /// Returns the consumers whose filters could overlap with `filters`, so that some subject matches both.
     pub(crate) fn overlap_candidates<'a>(
         &'a self,
         stream: &'a str,

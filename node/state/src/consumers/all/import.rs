@@ -39,8 +39,8 @@ impl Consumers {
                 && topic.is_some_and(|topic| topic.record_size(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
-        // Leave each message at least one attempt. A worker could be handling the message right now, but its
-        // acknowledgement will go to the old server. So this cluster must be able to deliver the message again.
+        // Leave each message at least one more attempt. A worker could be handling it right now, but will acknowledge
+        // it to the server that it was imported from. So this cluster must be able to deliver it again.
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);
         for message in unacknowledged.filter(|message| is_open(message.offset)) {

@@ -80,9 +80,8 @@ impl Consumer {
         self.apply_transition(offset, Transition::Dead { letter, parks }, context);
     }
 
-    /// Forgets what is stale after a change to the dead-letter topic `dead`. For each deleted letter, forgets whether
-    /// it was retried or dropped. If the topic was deleted and created again, also forgets all offsets in the old
-    /// topic.
+    /// Discards outdated information about the dead-letter topic `dead`: whether its deleted letters were retried or
+    /// dropped. If the topic was deleted and created again, also discards all offsets that refer to the old topic.
     fn sync_with_dead_topic(&mut self, dead: &Topic) {
         if self.marks.sync_with_topic(dead) {
             self.clear_dead_letter_offsets();
@@ -107,8 +106,8 @@ impl Consumer {
         if self.marks.is_full() {
             return WorkOutcome::TooManyMarks;
         }
-        // Skip a dead letter whose original offset is beyond the topic's end. Such a letter belongs to an older topic
-        // of the same name: after the node checked the request, the topic was deleted and created again.
+        // Skip a dead letter whose original offset is beyond the topic's end. That happens if the topic was deleted and
+        // created again after the node checked the request.
         let is_checked = redrives && self.format_rules.ignores_stale_dead_letters();
         let end = if is_checked {
             context.source.topic.high_watermark
@@ -187,8 +186,8 @@ impl Consumer {
         self.shared_limit_usage().pending >= self.definition.max_pending
     }
 
-    /// Returns whether retrying a dead letter has to schedule the job at `offset` for delivery. It does not if the job
-    /// is already pending, or if the consumer was moved back and will reach the job again anyway.
+    /// Returns whether the job at `offset` must be scheduled for delivery when its dead letter is retried. That is
+    /// unnecessary if the job is already pending, or if the consumer was moved back and will reach the job anyway.
     fn needs_redrive(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let is_ahead = offset >= self.backlog.stored_position() && source.topic.record_size(offset).is_some();
         offset > 0

@@ -1,4 +1,5 @@
-//! Queries on a consumer's dead letters. A letter is *open* until an operator *settles* it, by a redrive or a drop.
+//! Queries on a consumer's dead letters. A letter is *open* at first, and *settled* once an operator has retried
+//! (redriven) or dropped it.
 
 use std::collections::BTreeSet;
 
@@ -80,8 +81,8 @@ impl Consumer {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether a deleted consumer with the same name seems to have left a letter in the dead-letter topic
-    /// `dead` that was neither redriven nor dropped.
+    /// Returns whether the dead-letter topic `dead` seems to hold an unhandled letter from an earlier, deleted consumer
+    /// of the same name. Unhandled means neither redriven nor dropped.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }

@@ -24,8 +24,9 @@ use crate::{
 };
 
 impl Consumer {
-    /// Makes the retrying jobs among `offsets` due now, and returns how many there are. Skips sleeping jobs, because
-    /// they would only sleep again. If `resumes` is true, also ends the deferrals of the consumer and its lanes.
+    /// Makes the retrying jobs among `offsets` due now, and returns their number. Skips sleeping jobs, because they
+    /// would only sleep again. If `resumes` is true, also ends any temporary pause (deferral) of the consumer and its
+    /// lanes.
     pub(crate) fn run_retries_now(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
         if resumes {
             self.pace.deferred_until_ms = 0;

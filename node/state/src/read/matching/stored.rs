@@ -27,9 +27,8 @@ impl State {
     /// Removes from `entries` each entry whose matching records are certainly all deleted, so that the caller does not
     /// read it from the log.
     pub fn drop_deleted_entries(&self, entries: &mut Vec<MatchedEntry>) {
-        // An entry tells where its records of a topic begin, but not where they end. They end before the next entry's
-        // records of that topic begin. So visit the entries newest first, and remember that boundary for each topic in
-        // `ends`.
+        // For each topic, an entry knows only its first offset. Its records end before the first offset of the topic's
+        // next entry. So visit the entries newest first, and keep that offset in `ends`.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
             let topic = self
@@ -102,8 +101,8 @@ impl State {
             .chunk_covering(topic.chunk_address(topic.next_stored(offset)?)?)
     }
 
-    /// Converts the log index `from` to an offset of `topic`, in the part of the log that was rewritten into chunks.
-    /// Returns the first offset whose chunk does not end before `from`.
+    /// Converts the log index `from` to an offset of `topic`, for the part of the log that log cleaning has rewritten
+    /// into chunks. Returns the first offset whose chunk ends at `from` or later.
     fn offset_in_chunks(&self, topic: &Topic, from: u64) -> u64 {
         let (mut first, mut beyond) = (topic.log_start_offset, topic.high_watermark + 1);
         while first < beyond {

@@ -18,7 +18,7 @@ pub(super) struct KeyReader {
 
 #[derive(Clone, Copy)]
 enum Range {
-    /// The read names no range, and so gets the default range for a value or a table.
+    /// The read specifies no range, so the node uses its default range.
     Whole,
     Last(usize),
     From {

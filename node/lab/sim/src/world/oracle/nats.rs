@@ -38,8 +38,8 @@ pub(super) struct Streams {
     /// The messages of each stream according to the log, including deleted ones.
     stored: BTreeMap<&'static str, Vec<StreamMessage>>,
     stored_bodies: BTreeSet<String>,
-    /// The sequences that nodes have reported to clients, as (node, message, sequence). A sequence of `None` is the
-    /// claim that the message will never be stored.
+    /// What nodes have told clients about their messages, as (node, message, sequence number). `None` means that the
+    /// node said the message will never be stored.
     claims: Vec<(String, StreamMessage, Option<u64>)>,
     /// For each stream and subject, the highest sequence that any client has seen, over time. An item is added whenever
     /// that sequence rises, with the time in simulated microseconds.

@@ -66,10 +66,10 @@ pub struct DoneCommand {
     /// handler has returned nothing.
     pub result_bytes: u64,
     pub content_type: Option<String>,
-    /// If the worker cannot send the result, the reason. For example, the value cannot be encoded as JSON.
+    /// Why the worker cannot send the result: for example, it cannot be encoded as JSON.
     pub missing: Option<String>,
-    /// The number of messages that follow the result. If set, these messages are stored together with the
-    /// acknowledgement (a *finish*), and the command is answered like `BATCH --ack`.
+    /// The number of messages that follow the result. If set, they are stored together with the acknowledgement, and
+    /// the command is answered like `BATCH --ack`.
     pub with: Option<usize>,
 }
 
@@ -171,9 +171,8 @@ impl JobOptions {
 impl FailCommand {
     /// Converts this failure to a `Verdict` for the consumer group.
     ///
-    /// A verdict has room for only a part of the error, so this keeps the part that names the cause: the end of a
-    /// Python traceback, or the start of a JavaScript stack. An error that begins with its own kind is taken to be a
-    /// JavaScript stack.
+    /// A long error text is shortened to the part that names the cause: the end of a Python traceback, or the start of
+    /// a JavaScript stack. A text that begins with `self.kind` counts as a JavaScript stack.
     pub fn verdict(&self) -> Verdict {
         let is_stack = self
             .kind

@@ -30,20 +30,20 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// Limits the work of counting the records that were skipped because their key was locked. Up to this many keys with
-/// such records, the count is exact. Beyond it, each lock's cached count is used, which can include deleted records.
+/// Maximum number of keys for which skipped records are counted exactly. Records are skipped while their key is locked.
+/// With more keys, cheaper cached counts are used, which can include deleted records.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns the start offset of the skipped records of `key`, for each priority ([`Lock::starts`]). `from` must be
-    /// the key's `Lock::from`. Without priorities, every start offset equals `from`, so the lock is not looked up.
+    /// Returns where the skipped records of `key` begin, for each priority ([`Lock::starts`]). `from` must be the key's
+    /// `Lock::from`, which is the answer if there are no priorities.
     fn start_offsets(&self, key: &str, from: u64) -> OffsetsByPriority {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
     }
 
-    /// Returns `(priority, offsets)` for each priority. The range `offsets` contains the records of `key` with that
-    /// priority that were skipped while the key was locked.
+    /// Returns `(priority, range of offsets)` for each priority. The range covers the records that were skipped while
+    /// `key` was locked.
     fn skipped_ranges(
         &self,
         key: &str,
@@ -60,9 +60,10 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// Finds the first record of `key` that was skipped because the key was locked, ignoring cancelled records. Returns
-    /// its offset. `starts` says where to begin for each priority, and is advanced to the first such record of that
-    /// priority.
+    /// Returns the offset of the first record that was skipped because `key` was locked. Ignores cancelled records.
+    ///
+    /// `starts` holds the offset at which to begin searching, for each priority. Each is advanced to where its search
+    /// stopped.
     fn advance_starts(
         &self,
         key: &str,
@@ -91,9 +92,8 @@ impl Backlog {
         self.advance_starts(key, &mut self.start_offsets(key, from), source)
     }
 
-    /// Builds a lock for `key` that no job holds. The lock points to the key's next undelivered record, among those
-    /// that were skipped while the key was locked. The search begins at `starts`. Returns `None` if no such record is
-    /// left.
+    /// Creates an unheld lock that points to the next skipped record of `key`, searching from `starts`. Records are
+    /// skipped while their key is locked. Returns `None` if none of them is left to deliver.
     fn free_lock_at_skipped(
         &self,
         key: &str,
@@ -108,9 +108,8 @@ impl Backlog {
         })
     }
 
-    /// Remembers that the consumer's cursor has skipped the record of `key` at `offset`. If the key has no lock yet,
-    /// the record was skipped because an earlier record of the key is about to be delivered. The lock is then created
-    /// as already taken.
+    /// Remembers that the consumer's cursor has skipped the record of `key` at `offset`. Locks the key if it has no
+    /// lock yet, because an earlier record of the key is then about to be delivered.
     pub(super) fn record_skipped_record(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
         // Keep the lowest skipped offset. `offset` can be lower than the stored one: each priority has its own cursor,
         // so records are not always skipped in offset order.
@@ -146,7 +145,7 @@ impl Backlog {
         Some(lock)
     }
 
-    /// Returns whether a stored record still waits behind the lock of its key, or in its lane.
+    /// Returns whether a stored record is still waiting, either for its key's lock or in its lane.
     pub(crate) fn is_skipped_and_waiting(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let lock = source
             .record_key(offset, None)
@@ -157,8 +156,8 @@ impl Backlog {
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
-    /// Call this after a record's first delivery. Locks the record's key, and returns that key. If `order: key` has
-    /// been turned off, locks only a key that `locks` still lists from before.
+    /// Locks the record's key after the record's first delivery, and returns the key. While `order: key` is off, only
+    /// keys that already have an entry in `locks` are locked.
     pub(crate) fn lock_delivered(&mut self, offset: u64, source: RecordSource<'_>) -> Option<Arc<str>> {
         let by_key = self.definition.by_key();
         if !by_key && self.locks.is_empty() {
@@ -209,8 +208,8 @@ impl Backlog {
         self.hand_over_lock(key, source)
     }
 
-    /// Adds the job at `offset` to the wait queue of the lock of `key`, even if the job was the lock's owner until now.
-    /// If `is_running` is set, the job finishes its current attempt without the lock (*out of turn*).
+    /// Makes the job at `offset` wait for the lock of `key`, even if it has held that lock until now. If `is_running`
+    /// is set, the job finishes its current attempt without the lock (*out of turn*).
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -222,8 +221,8 @@ impl Backlog {
         self.out_of_turn.contains(&offset)
     }
 
-    /// Call this when a job stops that was running *out of turn*, that is, without holding its key's lock. If it was
-    /// the last such job of `key`, gives the lock to the next job and returns that job's offset.
+    /// Handles the end of a job's run. Has an effect only if the job ran *out of turn*, that is, without holding its
+    /// key's lock. After the key's last such run, gives the lock to the next job and returns that job's offset.
     pub(crate) fn end_run_out_of_turn(
         &mut self,
         key: &Arc<str>,
@@ -341,7 +340,8 @@ impl Backlog {
             .fold(self.position(source), u64::min)
     }
 
-    /// Returns the keys that have skipped records, as `(first skipped offset, key)`, and the number of such keys.
+    /// Lists and counts the keys whose records were skipped while the key was locked. Each item is `(first skipped
+    /// offset, key)`.
     pub(crate) fn keys_with_skipped(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
         (self.locks.keys_with_skipped(), self.locks.skipped_key_count())
     }

@@ -20,16 +20,14 @@ pub(super) struct LaneSorting {
     pub is_behind: bool,
     /// Whether jobs are held back until the backlog is sorted into lanes.
     pub holds_jobs: bool,
-    /// Whether the filter has changed and no worker has asked for a job since. Until one does, sorting records into
-    /// lanes stops at the first record that the new filter excludes. So a user can still correct a mistyped filter
-    /// without missing jobs.
+    /// Whether the filter has changed and no worker has asked for a job since. During that time, a user can correct a
+    /// mistyped filter without missing jobs, because the sorting into lanes stops at the first record that the new
+    /// filter excludes.
     pub awaits_worker: bool,
     /// The topic's lane index covers the records below this offset.
     pub indexed_to: u64,
-    /// How far the move of jobs into their new lanes has got, after the lanes have changed.
-    ///
-    /// Two kinds of job must move: the pending jobs, and the first waiting job of each unlocked key. `pending_from` and
-    /// `keys_from` hold the offset of the next job to move, one for each kind.
+    /// When the lanes change, jobs move to their new lanes gradually. `pending_from` is the offset of the next pending
+    /// job to move. `keys_from` is the same for the first waiting jobs of unlocked keys.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
     /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
@@ -55,7 +53,7 @@ pub(super) struct OffsetsBeforeSplit {
     /// priority. The name itself is not stored, because it is part of a record's key, and an erasure must be able to
     /// remove every copy of a key.
     pub from: BTreeMap<(u64, u64), u64>,
-    /// The default for `from`: the offset reached by each lane (a group of the queue's jobs) that is not listed there.
+    /// The offset reached by every lane that is not listed in `from`.
     pub end: u64,
 }
 
@@ -75,8 +73,8 @@ impl OffsetsBeforeSplit {
 }
 
 impl LaneSorting {
-    /// Returns the highest offset that the lane of `key` reached for `priority` under earlier values of the setting
-    /// `lanes`. Returns 0 if there is none.
+    /// Returns how far the lane of `key` had got for `priority` before the setting `lanes` was changed. The result is
+    /// the highest offset reached under any earlier setting, or 0.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier

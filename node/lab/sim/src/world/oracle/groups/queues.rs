@@ -56,8 +56,8 @@ struct Records {
     live: BTreeMap<u64, Stored>,
     /// The offsets of the records that the current entry purged.
     purged: BTreeSet<u64>,
-    /// The records that the current log entry was allowed to delete because of a limit or a time to live. They need not
-    /// be gone, because deleting done records may have been enough to meet the limit.
+    /// The records that the current log entry was allowed to delete because of a limit or a time to live. Some may
+    /// still exist, if deleting done records was enough to meet the limit.
     at_risk: BTreeSet<u64>,
 }
 
@@ -118,9 +118,9 @@ impl Queue {
         self.groups.values_mut().for_each(|jobs| jobs.begin_entry(state));
     }
 
-    /// Notes which records the nodes may delete because of `max_records`. These are the oldest records in excess of
-    /// that limit. Once the queue is three quarters full, done records may also be deleted at once, so `keep_ms`
-    /// becomes 0.
+    /// Marks the oldest records in excess of `max_records`, because the nodes may delete them. If the queue deletes
+    /// done records and is three quarters full, also sets `keep_ms` to 0, because the nodes may then delete those at
+    /// once.
     fn mark_deletable_records(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
@@ -261,8 +261,8 @@ impl Queue {
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
-            // Skip records that the node cannot delete yet. A keyless record from before `retention: done` was set has
-            // no row in the topic's table, so it must wait until it is the topic's oldest record.
+            // Skip records that the node cannot delete yet. A record without a row in the topic's table can be deleted
+            // only once it is the oldest. That applies to keyless records stored before `retention: done` was set.
             let can_go =
                 |at, offset| at == 0 || topic.table().is_some_and(|table| table.get(offset).is_some());
             let (_, offset) = offsets(topic)
