@@ -39,8 +39,8 @@ const MAX_REQUEST_ATTEMPTS: u32 = 8;
 impl Follower<'_> {
     /// Takes full backups and deletes old files, for as long as this process is the store's writer.
     ///
-    /// During startup (`has_begun` is false), a `PermanentError` ends the backup. After that, every error leads to a
-    /// retry.
+    /// A `PermanentError` ends the backup only during startup (`has_begun` is false). After that, it leads to a retry.
+    /// `WouldMixBackups` and `Changed` are always returned.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
         let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
         loop {

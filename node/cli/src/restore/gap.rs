@@ -81,7 +81,7 @@ impl Gap {
         })
     }
 
-    /// Returns the log entry that tells the restored cluster how much time has passed since the end of the backup.
+    /// Returns the log entry that tells the restored cluster how much time has passed since the backup's clock stopped.
     /// Returns `None` if the log's format is older than `RESTORE_FORMAT`, which introduced that entry.
     pub(super) fn entry(&self) -> Option<Entry> {
         let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;

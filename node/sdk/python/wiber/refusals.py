@@ -33,8 +33,8 @@ def lacks_room(error: WiberError) -> bool:
 def is_hopeless(error: WiberError) -> bool:
     """Returns whether a retry cannot succeed.
 
-    That includes `OutcomeUnknown`. The requests concerned are safe to repeat, so they raise it only when a
-    message id has expired.
+    That includes `OutcomeUnknown`. Requests that complete a job or store a step are safe to repeat, so they
+    raise it only when a message id has expired.
     """
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
 

@@ -178,8 +178,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Ends the run because the job must wait, for example for its child jobs. If the handler is still running after
-   * `STOP_MS`, the worker abandons it to make room for another job.
+   * Called when the run has ended because the job must wait, for example for its child jobs. If the handler is
+   * still running after `STOP_MS`, the worker abandons it to make room for another job.
    *
    * Exception: the handler keeps running if the job's sleep was postponed so that the handler can clean up.
    */

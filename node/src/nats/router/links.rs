@@ -16,9 +16,8 @@ pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 pub(super) struct Link {
     pub outbox: Arc<Outbox>,
     /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`.
-    ///
-    /// The next field is the largest message body that the other node accepts. It can exceed the limit for clients.
     pub is_extended: bool,
+    /// The largest message body that the other node accepts. It can exceed the limit for clients.
     pub max_body_bytes: usize,
 }
 

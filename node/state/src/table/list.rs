@@ -8,7 +8,7 @@ use std::{collections::VecDeque, ops::Range};
 use super::page::{MAX_ITEMS, Page};
 
 /// Returns the maximum number of items in a page: normally `MAX_ITEMS`. A simulation that shrinks the work limits
-/// (`has_tiny_steps`) gets 4, so that even short lists have several pages. This crate's unit tests never do.
+/// (`has_tiny_steps`) gets 4, so that even short lists have several pages. This crate's unit tests never get 4.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4

@@ -23,6 +23,7 @@ use super::query_of;
 
 /// Maximum number of groups whose error counts are cached.
 const MAX_GROUPS: usize = 64;
+/// Maximum number of pages that are read at the same time.
 const MAX_CONCURRENT_READS: usize = 2;
 /// Maximum number of error kinds that a count distinguishes. The result lists only the `MAX_LISTED_KINDS` most common ones.
 const MAX_KINDS: usize = 10_000;

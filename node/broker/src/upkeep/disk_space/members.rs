@@ -75,8 +75,8 @@ fn space_remedy_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemed
     Some(if gets_snapshot(replica, member) {
         SpaceRemedy::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // The leader is about to delete the entries that this member lacks. The member must wait for that, or it would
-        // get those entries instead of a snapshot.
+        // The leader has committed the deletion of the next entry that this member needs, but has not carried it out
+        // yet. The member must wait for that, or it would get the old entries instead of a snapshot.
         SpaceRemedy::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         SpaceRemedy::Cut(member.end_index)

@@ -203,7 +203,7 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // Move the backlog back to `plan.next`, in case `take` advanced it too far. That happens only if a consumer
+            // Move the backlog back to `plan.next`, in case `take` advanced it too far. That can happen if a consumer
             // was recreated under the same name, and a node then reports an unsent message of the old consumer.
             self.backlog.move_to(plan.next);
         }

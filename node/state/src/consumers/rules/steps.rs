@@ -14,9 +14,10 @@ use crate::consumers::{
     transition::Transition,
 };
 
-/// How many sleeping jobs one round of deliveries can wake. The next constant is the same limit for jobs that waited
-/// for a worker with support for steps. The remaining jobs follow with the next log entry.
+/// How many sleeping jobs one round of deliveries can wake. The rest follow with the next log entry.
 const MAX_WOKEN_PER_DISPATCH: usize = 4_096;
+/// How many jobs one round of deliveries can bring back from waiting for a worker that supports steps. The rest follow
+/// with the next log entry.
 const MAX_RECALLED_PER_DISPATCH: usize = 64;
 /// How many sleeping jobs can release the locks on their keys in one round of deliveries. The rest follow when the next
 /// log entry is applied.
