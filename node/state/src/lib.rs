@@ -340,7 +340,7 @@ impl State {
         self.check_markers()?;
         // Check that no record copied by log cleaning lies in the deleted part of the log, which ends at `cut`.
         //
-        // Wait with this until the entry that ordered the deletion is applied, because a state loaded from a snapshot
+        // Skip this until the entry that ordered the deletion is applied, because a state loaded from a snapshot
         // has `cut` set too early.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;

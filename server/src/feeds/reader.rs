@@ -90,8 +90,8 @@ impl Reader {
         self.cluster.as_deref()
     }
 
-    /// Returns the topic's end as it was when the reader started. It is renewed whenever the topic's offsets restart at
-    /// 1. `None` for a pattern, and for a reader that does not share its subscription with others.
+    /// Returns the topic's end as it was when the reader started, or when the topic's offsets last restarted at 1.
+    /// `None` for a pattern, and for a reader that does not share its subscription with others.
     pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
         self.end.as_ref()
     }

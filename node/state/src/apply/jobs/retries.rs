@@ -91,8 +91,8 @@ impl State {
         for step in card.steps.iter().rev() {
             has_later_step |= step.stage == StepStage::Value;
             let Some(id) = step.join() else { continue };
-            // Find out whether the job has done nothing since that could depend on these children's outcomes: it has
-            // stored no later value, and has begun no wait for other children after these ended.
+            // `is_last` means that nothing later can depend on these children's outcomes. The job has stored no later
+            // value, and has begun no wait for other children after these ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
             let join = self.jobs.joins.get(id).filter(Join::is_final);
             self.mark_retry_due(id);

@@ -201,7 +201,7 @@ impl Ledger {
     }
 
     /// Counts a job as lost because the consumer has reached its limit of tracked jobs and dropped it. The job's record
-    /// stays in the topic.
+    /// stays in the topic, because the topic is not told that the job ended.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }

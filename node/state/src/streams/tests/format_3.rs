@@ -48,7 +48,7 @@ impl StreamFixture {
             .collect()
     }
 
-    /// Applies a record whose timestamp is `hour` hours. The replicated clock does not advance.
+    /// Applies a record whose cluster time is `hour` hours. The replicated clock does not advance.
     fn apply_at_hour(&mut self, term: u64, hour: i64, synchronised: bool, extras: Extras) -> Vec<u64> {
         let records = vec![Record {
             corrected_us: hour * 3_600_000_000,

@@ -3,8 +3,8 @@
 //! New records are sorted at the end of their log entry, and a large backlog over several entries. No job starts
 //! meanwhile, because any unsorted record could belong to a new lane.
 //!
-//! The consumer's cursor in the topic (the *search*) only notes where each lane's jobs begin, and delivers nothing. A
-//! lane finds its later jobs in the topic's index, so its memory does not grow with its backlog.
+//! With lanes, the consumer's cursor in the topic (the *search*) delivers nothing. It only notes where each lane's jobs
+//! begin. A lane finds its later jobs in the topic's index, so its memory does not grow with its backlog.
 //!
 //! A *review* recounts the jobs in the lanes, to find out which were deleted.
 
@@ -178,7 +178,7 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the offset of the first record with this `key` and `priority` that the consumer has not reached yet. A
+    /// Returns the offset from which on the consumer has not reached any record with this `key` and `priority`. A
     /// record counts as reached once it was delivered, or skipped for a locked key.
     pub(super) fn first_untouched_offset(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self
