@@ -384,7 +384,7 @@ pub struct Steered {
     /// For a request that names one job: its state afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<JobStatus>,
-    /// Set if a filtered search stopped before it had looked at all jobs. Pass it in the next request to continue.
+    /// Set if a request with a filter has not yet covered all jobs. Pass it in the next request to continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }

@@ -64,7 +64,7 @@ pub(super) enum PendingReply {
     Publish(Submitted, Vec<BatchStart>),
     /// The text of a valid command that the responder runs itself, instead of passing it to the connection's writer.
     Command(Box<[u8]>),
-    /// A request for a job that came right after a worker's acknowledgement. It was started as soon as it arrived. The
+    /// A worker's request for a job, sent right after an acknowledgement. It was started as soon as it arrived. The
     /// number is its maximum wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),

@@ -1,4 +1,4 @@
-//! Measures the speed of the disk and of the loopback interface without a cluster. No cluster can be faster.
+//! Measures the hardware's limit (the *floor*): the speed of the disk and of the loopback interface without a cluster.
 
 use std::{
     fmt,

@@ -142,7 +142,8 @@ class Passage:
         """Warns about messages that may be lost, after a run that did not complete the job.
 
         A message is at risk if it was added during a step or a `join` call, but outside its context. This run
-        did not store the message. Later runs skip that step or call, so they will not add it again.
+        did not store the message. If that step or call is already stored, later runs skip it, so they will not
+        add the message again.
         """
         strays, self.strays = self.strays.copy(), {}
         if lost := {name: topic for name, topic in strays.items() if name in self._names}:

@@ -22,8 +22,8 @@ def _name_of(hint: Any) -> str:
 def as_member(hint: Any, codec: Codec) -> Codec:
     """Wraps the codec of one type in a union, so that it refuses a value that was sent as another type.
 
-    If the JSON fits several types, the producer attaches their names, the real type first. So a `B` sent as `A |
-    B` carries `B, A`, and a program that expects only `A` refuses it. A type that is not named, such as a
+    If the JSON fits several types, the producer attaches their names, the real type first. So a `B` sent as
+    `A | B` carries `B, A`, and a program that expects only `A` refuses it. A type that is not named, such as a
     renamed class, can still decode the value.
     """
     name = _name_of(hint)

@@ -154,8 +154,8 @@ export class Steps<Store extends StepStore = StepStore> {
   /**
    * Warns of lost messages. Call it when a run ends without finishing the job.
    *
-   * A message is lost if it was enqueued during a step or a `job.join`, but outside that call's async context. This
-   * run drops the message, and later runs skip the call that enqueued it.
+   * This run drops each message that was enqueued during a step or a `job.join`, but outside that call's async
+   * context. If later runs skip that call, nothing enqueues the message again.
    */
   warnOfStrays(): void {
     const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
@@ -302,8 +302,8 @@ export class Steps<Store extends StepStore = StepStore> {
       const piece = { from, messages, hasMore, isDetached };
       // Leave the last child jobs unsent: the caller sends them with its request to sleep.
       //
-      // But send them now if the handler has another `step`, `wait` or `join` pending. That call could put the job to
-      // sleep first, and these children must run during that sleep.
+      // But send them now if the handler has another `step`, `wait` or `join` pending. A `wait` or `join` could put the
+      // job to sleep first, and these children must run during that sleep.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;

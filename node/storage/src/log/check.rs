@@ -176,7 +176,7 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // Remember the frame positions that the scan found, so that a reader can start behind any remaining
+                // Remember the frame positions that the scan found, so that a reader can start after any remaining
                 // damage. Such damage is harmless, because it is in entries that are already purged.
                 known.add_points_of(&scanned);
             }

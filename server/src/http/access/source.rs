@@ -115,8 +115,8 @@ impl RequestSource<'_> {
             if origin == url.origin().ascii_serialization() {
                 return true;
             }
-            // With a public URL, reject a `Host` without a port, because a proxy may have removed the port. The
-            // comparison below would assume port 80, and so could accept another site on the same host.
+            // With a public URL, do not compare the origin with a `Host` that has no port, because a proxy may have
+            // removed it. The comparison would assume port 80, and so could accept another site on the same host.
             if host_port.is_none() {
                 return false;
             }

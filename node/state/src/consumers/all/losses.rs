@@ -34,11 +34,11 @@ const MAX_RECOUNTED_CONSUMERS: usize = 16;
 const MAX_RECOUNTED_ITEMS: usize = 1_024;
 
 impl Consumers {
-    /// Makes a topic's NATS consumers stop waiting for acknowledgements of deleted records: those at `offsets`, and all
-    /// below the topic's first offset.
+    /// Tells a topic's consumers that records were deleted: those at `offsets`, and all below the topic's first offset.
+    /// Groups end these jobs, and NATS consumers stop waiting for the acknowledgements.
     ///
-    /// Returns the last delivery of each message that a consumer was waiting for. If the budget `work` is too small,
-    /// changes nothing and returns `None`.
+    /// Returns the last delivery of each message that a NATS consumer was waiting for. If the budget `work` is too
+    /// small, changes no consumer and returns `None`.
     pub(crate) fn forget_deleted_records(
         &mut self,
         name: &Arc<str>,
