@@ -87,7 +87,8 @@ pub fn fitting_range(
     width: i64,
 ) -> Range<usize> {
     // Keep showing the newest events, unless `middle_us` is earlier than the middle one of them. Then the picture does
-    // not jump when the user pauses, as it could with a fresh search around `middle_us`.
+    // not jump when the user pauses. A fresh search around `middle_us` could pick a different range, because adding an
+    // event does not always increase the width.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(

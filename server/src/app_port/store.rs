@@ -178,8 +178,8 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // Bypass the cache for a history request, so that the request fails if the cluster has no majority.
-                // Otherwise it could return an outdated range of offsets.
+                // Bypass the cache for a history request. `is_queue` is a strong read, so the request then fails if the
+                // cluster has no majority. Otherwise it could return an outdated range of offsets.
                 || right != Right::History && self.is_cached_non_queue(channel)
                 || !self
                     .queue_check

@@ -219,8 +219,8 @@ impl Session {
     /// `None` means that nothing was submitted; `pull` then submits the request itself, and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.authorize_group_request(key, false).await.ok()?;
-        // Wait until the changes of this node's group members are committed. Such a change can return a job to the
-        // queue, and a pull that overtook the change would receive later jobs before that one.
+        // Submit nothing while this node's group members have uncommitted changes. Such a change can return a job to
+        // the queue, and a pull that overtook the change would receive later jobs before that one.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;

@@ -27,8 +27,8 @@ export function affectsAllJobs(error: unknown): boolean {
 /**
  * Returns whether retrying the request cannot succeed.
  *
- * That includes `OutcomeUnknown`. These requests are safe to repeat, so they get that error only once the cluster
- * has forgotten one of their message ids.
+ * That includes `OutcomeUnknown`. A request that finishes a job or stores a step is safe to repeat, so it gets that
+ * error only once the cluster has forgotten one of its message ids.
  */
 export function isPermanentFailure(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));

@@ -1,4 +1,4 @@
-//! Remembers, on the leader, which records the consumer tasks of other nodes were recently allowed to send to clients.
+//! Remembers which records the consumer tasks of other nodes were recently allowed to send to clients.
 //!
 //! A *grant* is that permission for one record, and a *result* lists the grants for one request. A node normally learns
 //! the result by applying the request. A node that has fallen behind asks the leader instead, so that it can give the

@@ -3,8 +3,8 @@
 //! At most two jobs share a unique name: one can run, and its successor waits. (`is_name_taken` describes the one
 //! exception.)
 //!
-//! The successor is stored as a delayed message without a due time, so the delivery code needs no special case. It gets
-//! a due time once the first job has ended and no worker runs it any more.
+//! The successor is *held*: it is stored as a delayed message without a due time, so the delivery code needs no special
+//! case. It gets a due time once the first job has ended and no worker runs it any more.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
