@@ -5,12 +5,12 @@
 //! before that index then counts as revoked. That covers all forgotten revocations, but also some connections that are
 //! still in use. Their clients are told that nothing was changed, and reconnect.
 //!
-//! The state forgets from the user with the most revocations. So a user who revokes endlessly cannot disconnect other
-//! users.
+//! The state always forgets revocations of the user who has the most. So a user who revokes endlessly cannot disconnect
+//! other users.
 //!
-//! While a cluster turns TLS on, a client logs in at some nodes but not at others. So a revocation applies to a
-//! connection name both with the user's login and without a login. This grants no extra power, because connections
-//! without a login have all rights anyway.
+//! While a cluster turns TLS on, a client logs in at some nodes but not at others. So a revocation by a logged-in user
+//! also applies to a connection with the same name and no login, and the reverse. This grants no extra power, because
+//! connections without a login have all rights anyway.
 
 use std::collections::BTreeMap;
 

@@ -34,7 +34,8 @@ const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
 /// Like `MAX_WAIT_FOR_SPACE`, but for a result that a parent job waits for. The wait is longer, because log cleaning
 /// cannot free the space of ended jobs for ten seconds, even on a full disk.
 const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
-/// A disk space shortage ends once no result needed by a parent job has failed to fit for this long.
+/// A disk space shortage begins when a result that a parent job waits for does not fit. It ends once that has not
+/// happened for this long.
 const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the next large result restarts the `MAX_WAIT_FOR_SPACE` timer.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);

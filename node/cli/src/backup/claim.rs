@@ -29,7 +29,8 @@ use crate::output::warn;
 /// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
 const BUCKET_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const FOLDER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// A writer to a bucket counts as stopped if the backup's head file has not changed for this many seconds.
+/// A writer to a bucket counts as stopped if the backup's head file has not changed for this many seconds. Writers
+/// of older releases announce no limit in that file, so `FOLDER_SILENCE_S` applies to them even in a bucket.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
 /// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written

@@ -32,7 +32,8 @@ impl ManagedStream<'_> {
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
         // Keep a downgrade possible: `allow_msg_ttl` would switch the log to a newer format, and the client nats.py
-        // sets it for every key-value bucket. So keep it only for buckets that use delete markers.
+        // sets it for every key-value bucket. So while the cluster keeps an older format, allow it only for buckets
+        // that use delete markers.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
         }

@@ -217,7 +217,7 @@ impl State {
             });
     }
 
-    /// Sets the time at which a parent's child last ended to now. `id` identifies the parent's list of children.
+    /// Records that one of a parent's children has just ended. `id` identifies the parent's list of children.
     pub(super) fn record_child_end_time(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
         if self.format.at_least(FLOWS_FORMAT)

@@ -81,7 +81,7 @@ impl DeliveryDriver<'_> {
             return Ok(());
         };
         // The first `added` pull requests can now be answered from this node's state. They arrived before this node
-        // asked the leader for messages, and the node has now applied everything up to that question.
+        // asked the leader for messages, and the node has now applied the log up to that request.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.load_and_count_remaining(&delivery, new, &mut records).await {
