@@ -309,8 +309,8 @@ impl Dialer {
         }
     }
 
-    /// Switches the client to the cluster that its addresses report in `census`, if a switch is allowed. Returns
-    /// whether a majority of them agreed.
+    /// Switches the client to the cluster that won the poll of its addresses (`census`), if a switch is allowed.
+    /// Returns whether that cluster won with a majority.
     fn apply_census(&self, census: &Census) -> bool {
         let Ok(Some(choice)) = census.choice() else {
             return false;

@@ -85,7 +85,7 @@ pub struct Jobs {
     pub news: JobWakeups,
 }
 
-/// Says which waiting clients to wake after a log entry has been applied. These clients wait for jobs.
+/// Says which of the clients that wait for jobs must be woken after a log entry has been applied.
 #[derive(Clone, Debug, Default)]
 pub struct JobWakeups {
     pub signals: Vec<WakeupHash>,

@@ -104,8 +104,7 @@ impl Sweeps {
         self.queue.len() >= MAX_SWEEPS
     }
 
-    /// Returns whether a large deletion in `topic` is still running that was requested at or before the entry
-    /// `log_index`.
+    /// Returns whether `topic` has an unfinished deletion that was requested at or before the entry `log_index`.
     pub(super) fn has_unfinished(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
         self.queue.iter().any(is_meant)

@@ -6,7 +6,7 @@ use crate::topic::place::{Start, TopicPageQuery, query};
 const PAGE_ROWS: u64 = 100;
 /// The number of messages that fill the list on a large screen.
 const SCREEN_ROWS: u64 = 40;
-/// When the list opens at a selected message, it also loads the next few messages, up to this many offsets further.
+/// When the list opens at a selected message, it loads the messages before that message's offset plus this number.
 const AFTER_SELECTED: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,8 +23,7 @@ pub(super) struct UnsharedReader {
     pub hides_connection: bool,
     /// The name of the connected node, and the subscription's position. `None` while disconnected.
     place: Option<(Arc<str>, u64)>,
-    /// Whether the reader is near enough to the end of the log to start a shared feed. A feed reads at full speed, so
-    /// it must not begin far back.
+    /// Whether the reader may start a shared feed. A feed reads at full speed, so it must not begin far from the end.
     is_near_end: bool,
     /// The time when this reader was created. Receiving a record published after this time means that the reader has
     /// almost caught up, and can switch to a shared feed. A wrong clock is harmless: it only moves that switch earlier

@@ -104,8 +104,9 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
     let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
     silent.sort();
-    // Once all members have answered, lower the bound to the end of their longest log. Skip this if no members are
-    // known, as in a log that has lost all entries: `silent` is then empty although nobody has answered.
+    // Once all members have answered, lower the bound to the end of their longest log: no lost entry beyond it can
+    // matter. Skip this if no members are known, as in a log that has lost all entries. `silent` is then empty although
+    // nobody has answered.
     if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
         bound.lower_to(ends.values().copied().max().flatten());
     }

@@ -172,7 +172,8 @@ struct Join {
     /// Whether the parent job ended and was enqueued again, so that the new job took over this wait for child jobs. The
     /// children's results might have been deleted in between.
     is_inherited: bool,
-    /// Set when the parent job is retried. Cleared once its child jobs have been enqueued again for that retry.
+    /// A retry of the parent job that was not aimed at this wait for child jobs, which had already ended. Cleared when
+    /// the parent then fails because of this wait, which continues that retry.
     due_retry: Option<Retry>,
     /// The log format in which this wait for child jobs began.
     format: u32,

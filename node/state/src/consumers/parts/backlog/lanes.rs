@@ -301,8 +301,8 @@ impl Lanes {
         }
     }
 
-    /// Lets lanes (parts of the queue) deliver jobs again once their deferral or rate-limit wait is over. Returns false
-    /// if the work budget `steps` runs out first.
+    /// Lets lanes deliver jobs again once their deferral or rate-limit wait is over, and drops old deliveries from
+    /// their rate windows. Returns false if the work budget `steps` runs out first.
     pub(super) fn reopen_due_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.flush();
         while let Some(id) = self.turns.lane_unblocked_by(now_ms) {
