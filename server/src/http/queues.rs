@@ -95,8 +95,8 @@ async fn declare(
     check_topic(&name)?;
     let client = gateway.messages.running_client()?;
     let may_change = role == UserRole::Operate;
-    // Send a declaration to the nodes only if the role may change queues. The nodes cannot check this, because they see
-    // only the gateway's login.
+    // The gateway must check that the user's role allows changing queues. The nodes cannot, because they see only the
+    // gateway's login.
     let queue = if may_change {
         client.declare_queue(&name, changes).await?
     } else {

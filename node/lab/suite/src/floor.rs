@@ -1,4 +1,4 @@
-//! Measures the floor: the speed of the disk and of the loopback interface without a cluster.
+//! Measures the hardware's limit (the *floor*): the speed of the disk and of the loopback interface without a cluster.
 
 use std::{
     fmt,
