@@ -209,7 +209,7 @@ impl Supervisor {
                     slot.is_local() && (holder.is_some() || identify::was_started_as(pid, &slot.id));
                 let by_gateway = holder.is_some_and(|holder| holder.started_by == StartedBy::Gateway);
                 if !(is_ours && self.adopt(index, pid, by_gateway)) {
-                    self.set_remote(index, pid);
+                    self.mark_running_elsewhere(index, pid);
                     return true;
                 }
             }
@@ -298,7 +298,7 @@ impl Supervisor {
     }
 
     /// Marks a node as running in a process that this gateway cannot signal, for example on another machine.
-    fn set_remote(&self, index: usize, pid: u32) {
+    fn mark_running_elsewhere(&self, index: usize, pid: u32) {
         let state = ProcessState::Running {
             pid,
             by_gateway: false,

@@ -222,12 +222,12 @@ impl Drawing<'_> {
         Some((as_float(self.xs[place]), as_float(self.heights.lane_y(lane))))
     }
 
-    fn relation(&self, place: usize) -> Option<Relation> {
+    fn relation_to_selected(&self, place: usize) -> Option<Relation> {
         self.relations.as_ref().map(|relations| relations[place])
     }
 
     fn is_faint(&self, place: usize) -> bool {
-        self.relation(place) == Some(Relation::Concurrent)
+        self.relation_to_selected(place) == Some(Relation::Concurrent)
     }
 
     fn lane_lines(&self) -> Vec<LaneLine> {

@@ -254,8 +254,8 @@ pub enum StreamRefusal {
     /// A work queue cannot delete a record that has no key. So it refuses such records, and cannot be created on a
     /// topic that already contains any.
     WorkQueueNeedsKeys,
-    /// A new stream cannot take over a topic that has records if their limits differ, or if the stream uses retention
-    /// by interest.
+    /// The new stream would take over a topic that has records. That needs the same limits as the topic's, and rules
+    /// out retention by interest.
     TopicHasOtherLimits,
 }
 

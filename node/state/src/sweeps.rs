@@ -63,7 +63,8 @@ pub(super) struct Sweep {
     pub topic: Arc<str>,
     /// The index of the log entry that requested this deletion, or `u64::MAX` if it was not requested.
     pub log_index: u64,
-    /// The number of deleted records that the request's outcome did not report. `None` if it reported all of them.
+    /// The number of records that this sweep has deleted beyond the count in the request's answer. `None` if that count
+    /// was complete.
     pub uncounted: Option<u64>,
     pub task: SweepTask,
 }

@@ -114,7 +114,7 @@ pub struct MessageSpan {
     /// Whether the message waited for this step.
     pub waited: bool,
     pub text: String,
-    /// The message between two nodes that belongs to the step.
+    /// The network hop, if this step went from one node to another.
     pub hop: Option<MessageHop>,
 }
 

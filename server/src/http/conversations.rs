@@ -39,7 +39,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_publish("GET /api/conversations/messages", messages)
         .summary("read_direct_messages", "Page back through a conversation")
         .details("Oldest first. An empty page means that there is no earlier message.")
-        .for_publish("POST /api/conversations/read", mark)
+        .for_publish("POST /api/conversations/read", mark_read)
         .summary("mark_read", "Mark a conversation as read")
         .errors(&[409])
 }
@@ -178,7 +178,7 @@ struct ReadMarker {
     read: u64,
 }
 
-async fn mark(
+async fn mark_read(
     State(gateway): State<GatewayState>,
     JsonBody(new): JsonBody<NewReadMarker>,
 ) -> Result<Json<ReadMarker>, ApiError> {

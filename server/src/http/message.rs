@@ -82,7 +82,9 @@ impl Describe for Message {
 fn decode_message_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiError> {
     let mut headers = Vec::new();
     for (name, value) in request {
-        let Some(key) = key(name) else { continue };
+        let Some(key) = without_header_prefix(name) else {
+            continue;
+        };
         let value = value.to_str().map_err(|_| {
             ApiError::invalid(format!(
                 "The header {name} is not ASCII: encode every other byte of the UTF-8 text as % and two hexadecimal digits."
@@ -93,7 +95,7 @@ fn decode_message_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, 
     Ok(headers)
 }
 
-fn key(name: &HeaderName) -> Option<&str> {
+fn without_header_prefix(name: &HeaderName) -> Option<&str> {
     name.as_str().strip_prefix(HEADER_PREFIX)
 }
 

@@ -25,8 +25,8 @@ use crate::{
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
-/// For this node and for each other member, the sets of voters that it belongs to. A membership change has two sets:
-/// the old voters and the new voters.
+/// The voter sets that each node belongs to: first this node's, then the other members'. During a membership change
+/// there are two sets, the old voters and the new ones.
 pub(crate) type Voters = (VoterSets, Vec<(Member, VoterSets)>);
 
 /// The parts of the node that the time task uses.

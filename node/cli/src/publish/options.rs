@@ -221,7 +221,7 @@ pub(super) struct ResultOptions {
     /// Wait for the result of this job for up to --timeout, and print it. Fails if the job is dead, cancelled or lost
     #[arg(long, help_heading = "Results of jobs")]
     pub(super) wait_result: bool,
-    /// Ask the worker to store each job's result for this time [default with --wait-result: 1h]
+    /// How long each job's result is stored [default with --wait-result: 1h]
     #[arg(long, value_name = "TIME", value_parser = when::span_ms, help_heading = "Results of jobs")]
     pub result_ttl: Option<u64>,
     /// Wait for the result of this group [default: `workers`, or else the topic's only group]

@@ -143,8 +143,8 @@ export class Cluster {
   }
 
   /**
-   * Whether the client is stuck between two clusters. For `STRANDED_MS`, only a different cluster has answered, but
-   * at too few addresses for the client to switch to it.
+   * Whether the client is stuck between two clusters. Its own has been silent for at least `STRANDED_MS`.
+   * Another one answers, but at too few addresses for the client to switch.
    */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;

@@ -73,9 +73,9 @@ async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Op
 /// copy.
 pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
     for (_, member) in replica.other_members() {
-        // Refuse a snapshot that replaces more of the log than this node's own snapshot does. It would delete entries
-        // that this node still reads. It could also lose records: log cleaning moves records to later entries, which
-        // might not be on this disk yet.
+        // Refuse a copy that reaches further into the log than this node's own snapshot. Installing it would delete
+        // entries that this node still reads. Records could be lost too: log cleaning moves them to later entries,
+        // which might not be on this disk yet.
         let fits = |copy: &FetchedSnapshot| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =
