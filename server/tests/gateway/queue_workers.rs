@@ -162,7 +162,7 @@ fn a_deleted_queue_leaves_no_topic_and_a_plain_topic_is_no_queue() {
     let home = &real_node("");
     call(home, "PUT /api/topics/plain", "{}", 200);
     // The long name does not fit into the name of its dead-letter topic.
-    for queue in ["q", &"q".repeat(250)] {
+    for queue in ["q", &"q".repeat(240)] {
         fill(home, queue);
         assert_eq!(
             call(home, &format!("DELETE /api/queues/{queue}"), "", 200)["action"],

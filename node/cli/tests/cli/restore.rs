@@ -75,8 +75,14 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     assert!(warning.contains("runs the job from its start."), "{warning}");
     let file = cluster.path("backup").display().to_string();
     cluster.stdout_of(&["backup", &file]);
-    let ended =
-        |queue| ["done", "dead", "cancelled", "withdrawn", "waiting"].map(|id| job(&cluster, queue, id));
+    let ended = |queue| {
+        ["done", "dead", "cancelled", "withdrawn", "waiting"].map(|id| {
+            let mut job = job(&cluster, queue, id);
+            // The reason for waiting changes, because a restored queue is paused.
+            job["held_up"] = Value::Null;
+            job
+        })
+    };
     let (before, restore) = (ended("mails"), ["restore", &file, "--topic", "mails"]);
     let (code, _, refusal) = cluster.run(&restore);
     assert!(
