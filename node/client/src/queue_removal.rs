@@ -40,7 +40,7 @@ pub enum RemovalError {
     JobsLeft(WorkError),
     /// The queue is deleted, but its dead-letter topic was not.
     #[error(
-        "the queue is deleted, but its dead jobs may be left in the topic {topic}, so delete the queue again: {error}"
+        "the queue is deleted, but its dead jobs may be left in the topic {topic} ({error}); to remove them, delete the queue again"
     )]
     DeadTopicLeft {
         /// The dead-letter topic.
