@@ -167,17 +167,22 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// Refuses a body with any key. A route that deletes data takes this, so that it never ignores a filter.
-pub(super) struct NoBody;
+/// An empty body, or `{}`.
+#[derive(JsonSchema)]
+pub(super) struct NoKeys {}
 
-impl FromParams for NoBody {
+impl FromParams for NoKeys {
     const NAMES: &'static [&'static str] = &[];
     const IS_OPTIONAL: bool = true;
 
     fn from_params(_: &Params) -> Result<Self, ApiError> {
-        Ok(Self)
+        Ok(Self {})
     }
 }
+
+/// Like `JsonBody<NoKeys>`, but OpenAPI describes no body. A route that deletes data takes this, so that it never
+/// ignores a filter.
+pub(super) struct NoBody;
 
 impl<S: Send + Sync> FromRequest<S> for NoBody {
     type Rejection = ApiError;
@@ -185,7 +190,7 @@ impl<S: Send + Sync> FromRequest<S> for NoBody {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         JsonBody::from_request(request, state)
             .await
-            .map(|JsonBody(none)| none)
+            .map(|JsonBody(NoKeys {})| Self)
     }
 }
 

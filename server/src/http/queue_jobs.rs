@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use tokio::time::timeout;
 use wiber_client::{JobHandle, JobRecord, Steered, WorkError};
 
-use super::body::JsonBody;
+use super::body::{JsonBody, NoKeys};
 use crate::{
     connections::{Connection, Waiting},
     messages::CHANGE_TIMEOUT,
@@ -110,19 +110,6 @@ async fn show(
         place?;
     }
     found.map_err(queue_error)?.map(Json).ok_or_else(no_job)
-}
-
-/// An empty body, or `{}`.
-#[derive(JsonSchema)]
-struct NoKeys {}
-
-impl FromParams for NoKeys {
-    const NAMES: &'static [&'static str] = &[];
-    const IS_OPTIONAL: bool = true;
-
-    fn from_params(_: &Params) -> Result<Self, ApiError> {
-        Ok(Self {})
-    }
 }
 
 async fn retry(

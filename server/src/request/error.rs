@@ -335,7 +335,7 @@ impl From<RemovalError> for ApiError {
                 error: TopicError::DeleteDenied | TopicError::Rejected(_),
                 ..
             }
-            | RemovalError::JobsLeft(WorkError::Rejected(_)) => {
+            | RemovalError::JobsLeft(WorkError::Rejected(_) | WorkError::Refused(..)) => {
                 Self::new(StatusCode::CONFLICT, format!("Done in part: {error}."))
             }
             RemovalError::JobsLeft(_) | RemovalError::DeadTopicLeft { .. } => {
@@ -424,6 +424,17 @@ mod tests {
         check(
             "what begins with --, as its options do",
             "what begins with --, as its options do",
+        );
+    }
+
+    #[test]
+    fn a_purge_that_the_cluster_refuses_halfway_asks_for_no_repeat() {
+        let status = |error| ApiError::from(RemovalError::JobsLeft(error)).status();
+        let refused = WorkError::Refused(WorkRefusal::NeedsUpgrade, String::new());
+        assert_eq!(status(refused), StatusCode::CONFLICT);
+        assert_eq!(
+            status(WorkError::Unknown(String::new())),
+            StatusCode::GATEWAY_TIMEOUT
         );
     }
 }

@@ -27,8 +27,7 @@ const GRACE_PERIOD_MS: u64 = 30_000;
 /// A group counts as behind only if a job has waited at least this long. A job counts as hung only if it has run at
 /// least this long.
 const MIN_OVERDUE_MS: u64 = 60_000;
-/// Replaces `MIN_OVERDUE_MS` as the run time after which a job counts as hung, if the usual run time is still unknown
-/// and no other job is waiting.
+/// A job counts as hung after running this long, while the group's usual run time is unknown and no other job waits.
 const FIRST_RUN_LIMIT_MS: u64 = 300_000;
 /// Raises the time limit for groups with slow jobs. A job is overdue after waiting or running for `HUNG_FACTOR` × the
 /// usual run time, or for `MIN_OVERDUE_MS` if that is longer.
