@@ -29,7 +29,6 @@ mod splitter;
 mod topic_details;
 mod work_reply;
 
-pub use command::people;
 pub use command::{
     Command, CommandError, KeySubscribeCommand, Keys, Membership, PublishCommand, PublishError,
     PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,
@@ -44,6 +43,7 @@ pub use command::{
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
 };
+pub use command::{gateway, people};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use input_limits::InputLimits;

@@ -21,6 +21,7 @@ use wiber_broker::{
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
+    gateway::GatewayCommand,
     line::{
         Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply,
         ScheduleCommand, TopicDetails, WorkReply,
@@ -69,6 +70,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
+    Gateway(Box<GatewayCommand>),
     Jobs(Box<JobsCommand>),
     Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
@@ -220,6 +222,9 @@ impl Responder<'_> {
                     Box::pin(self.answer_conversation_command(*command)).await?;
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
+                Some(PendingReply::Gateway(command)) => {
+                    Box::pin(self.answer_gateway_command(*command)).await?
+                }
                 Some(PendingReply::Jobs(command)) => {
                     Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?;
                 }

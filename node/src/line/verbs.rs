@@ -4,6 +4,7 @@
 //! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
+    gateway::GatewayCommand,
     line::{
         Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
         KeySubscribeCommand, LineError, PublishError, ReadCommand, ReceiptCommand, ScheduleCommand,
@@ -29,6 +30,7 @@ pub(super) enum Request<'a> {
     Schedule(Box<ScheduleCommand>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
+    Gateway(Box<GatewayCommand>),
     Connection(ConnectionCommand),
     Receipt(ReceiptCommand<'a>),
     Stop(StopCommand<'a>),
@@ -50,6 +52,7 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
         "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
+        "DELETIONS" | "REFUSING" => wrap(GatewayCommand::parse(line), Request::Gateway),
         "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Request::Connection),
         "RECEIPT" => Some(ReceiptCommand::parse(line).map(Request::Receipt)),
         "STOP" => Some(StopCommand::parse(line).map(Request::Stop)),

@@ -62,6 +62,15 @@ impl Topics {
         self.get(name).filter(|topic| topic.exists())
     }
 
+    /// Returns the time of the oldest remembered deletion, if at least `count` deleted topics are remembered.
+    pub(crate) fn oldest_deletion_among(&self, count: u64) -> Option<u64> {
+        let deleted = &self.summary.deleted;
+        deleted
+            .first()
+            .filter(|_| deleted.len() as u64 >= count)
+            .map(|(at_ms, _)| *at_ms)
+    }
+
     pub fn conversation_index(&self) -> &ConversationIndex {
         &self.summary.people
     }

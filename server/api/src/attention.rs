@@ -1,16 +1,17 @@
 //! The problems that need an operator's attention, as the page, `/api/attention` and `wiber status` describe them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
+    gateway::UserOutage,
     group_report::GroupList,
     jobs::QUEUE_GROUP,
     lanes::LaneWait,
     overview::Overview,
     progress::{Harm, Progress},
     queue_list::QueueTotals,
-    status::{Outlook, Verdict},
+    status::{NodeStatus, Outlook, Verdict},
 };
 
 use crate::{
@@ -148,6 +149,23 @@ pub fn outage_reason(verdict: &Verdict) -> Option<&'static str> {
         Outlook::Electing | Outlook::LeaderCutOff => Some("the cluster is out: it has no leader"),
         _ => None,
     }
+}
+
+/// Says why gateways refuse all users: the causes that gateways have reported to these nodes, and the `known` ones.
+pub fn user_outage_items<'a>(
+    verdict: &Verdict,
+    statuses: impl Iterator<Item = &'a NodeStatus>,
+    known: &[UserOutage],
+) -> Vec<AttentionItem> {
+    let reported = statuses
+        .flat_map(|status| &status.warnings)
+        .filter_map(|text| UserOutage::from_warning(text));
+    let all: BTreeSet<_> = reported.chain(known.iter().copied()).collect();
+    all.into_iter()
+        // An outage of the whole cluster has its own item.
+        .filter(|outage| *outage != UserOutage::Unavailable || outage_reason(verdict).is_none())
+        .map(|outage| AttentionItem::new(outage.warning(), "/clients"))
+        .collect()
 }
 
 pub fn format_job_count(count: u64) -> String {

@@ -106,6 +106,7 @@ impl Broker {
             nats: Mutex::default(),
             disk: Mutex::default(),
             shown_warnings: Mutex::default(),
+            user_outages: Mutex::default(),
             checked_expressions: crate::upkeep::schedules::CheckedExpressions::default(),
             is_lame_duck: false.into(),
             faults: start.machine.faults.clone(),

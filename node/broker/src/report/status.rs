@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use tokio::sync::watch;
 use wiber_protocol::{
+    gateway::UserOutage,
     ids::RaftId,
     membership::Member,
     status::{
@@ -51,6 +52,9 @@ use crate::{
     },
 };
 
+/// How long the status shows that a gateway refuses all users. The gateway repeats its report every two seconds.
+const USER_OUTAGE_SHOWN: Duration = Duration::from_secs(6);
+
 /// The parts of the node that supply the data for the `/status` document.
 pub(crate) struct StatusBoard {
     pub commit: &'static str,
@@ -58,6 +62,8 @@ pub(crate) struct StatusBoard {
     pub warnings: Vec<String>,
     /// The current text of each temporary warning, by the warning's name. `None` means that the warning is not shown.
     pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
+    /// When a gateway last reported each cause for refusing all its users.
+    pub user_outages: Mutex<std::collections::BTreeMap<UserOutage, tokio::time::Instant>>,
     pub checked_expressions: CheckedExpressions,
     pub disk: Mutex<DiskMeasurement>,
     pub faults: Option<Faults>,
@@ -371,6 +377,11 @@ impl StatusSource for StatusBoard {
         status
             .warnings
             .extend(self.shown_warnings.lock().values().flatten().cloned());
+        status.warnings.extend(
+            (self.user_outages.lock().iter())
+                .filter(|(_, at)| at.elapsed() < USER_OUTAGE_SHOWN)
+                .map(|(outage, _)| outage.warning().to_owned()),
+        );
         let StorageStatus {
             damage, lost_tail, ..
         } = &status.storage;

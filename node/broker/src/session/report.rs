@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use wiber_protocol::{
     config::NodeSpec,
     event::TraceEvent,
+    gateway::UserOutage,
     group_report::{GroupList, GroupReport, TopicGroups},
     jobs::JobCounts,
     life::Life,
@@ -22,7 +23,7 @@ use super::{AccessError, Session};
 use crate::{
     observe::{counters::Counters, trace::TraceSubscription, troubles::Findings},
     refusal::Unavailable,
-    rights::{ClusterRight, Forbidden},
+    rights::{ClusterRight, Forbidden, TopicRight},
 };
 
 /// The reports of a node, for a user who may monitor it.
@@ -33,6 +34,19 @@ impl Session {
     pub fn report(&self) -> Result<Report, Forbidden> {
         self.rights.check_cluster(ClusterRight::Monitor)?;
         Ok(Report(self.clone()))
+    }
+
+    /// Shows in the node's status that a gateway refuses all its users. Either of two rights is enough, so that a
+    /// gateway can report that it lacks the other.
+    pub fn note_user_outage(&self, outage: UserOutage) -> Result<(), AccessError> {
+        (self.rights.check_topic(TopicRight::Publish, ">"))
+            .or_else(|_| self.rights.check_cluster(ClusterRight::Monitor))?;
+        self.broker
+            .board
+            .user_outages
+            .lock()
+            .insert(outage, tokio::time::Instant::now());
+        Ok(())
     }
 
     /// Returns why this node is not ready for clients, or `None` if a majority answers and the disk accepts writes.

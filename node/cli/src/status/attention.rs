@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wiber_api::{
-    attention::{Attention, AttentionItem, JobIds, mentioned_job_offset, outage_reason},
+    attention::{Attention, AttentionItem, JobIds, mentioned_job_offset, outage_reason, user_outage_items},
     words::group_name,
 };
 use wiber_net::admin;
@@ -60,6 +60,13 @@ impl Watcher {
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
         self.choose_node(report);
         let mut attention = self.known.borrow().clone();
+        let of_users = user_outage_items(
+            &report.verdict,
+            report.rows.iter().filter_map(NodeRow::status),
+            &[],
+        );
+        attention.count += of_users.len() as u64;
+        attention.items.splice(..0, of_users);
         if let Some(text) = outage_reason(&report.verdict).filter(|_| !attention.items.is_empty()) {
             attention.items.insert(0, AttentionItem::new(text, "/"));
             attention.count += 1;

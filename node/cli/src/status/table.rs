@@ -145,8 +145,12 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
         } else {
             WARNING_STYLE
         };
-    // Drop the node's own "no majority" warning if `cut_off` already says the same.
-    let is_said = |warning: &&String| cut_off.is_some() && warning.starts_with("no majority");
+    // Drop the node's own "no majority" warning if `cut_off` already says the same. A gateway's report is shown
+    // below the table.
+    let is_said = |warning: &&String| {
+        cut_off.is_some() && warning.starts_with("no majority")
+            || wiber_protocol::gateway::UserOutage::from_warning(warning).is_some()
+    };
     let warnings: Vec<String> = status
         .warnings
         .iter()

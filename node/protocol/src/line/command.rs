@@ -5,6 +5,7 @@
 
 mod connection;
 mod conversation;
+pub mod gateway;
 mod listing;
 mod options;
 pub mod people;

@@ -171,6 +171,7 @@ impl Reader<'_> {
             Request::Jobs(command) => (any, PendingReply::Jobs(command)),
             Request::Schedule(command) => (any, PendingReply::Schedule(command)),
             Request::Conversation(command) => (any, PendingReply::Conversation(command)),
+            Request::Gateway(command) => (any, PendingReply::Gateway(command)),
             Request::People(command) => (any, PendingReply::People(command)),
             Request::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
             // Name the connection at once, because the next write must carry the name.

@@ -1,9 +1,12 @@
-//! Answers `NEWS`, `REMOVE`, `REMOVED` and `RELAY`.
+//! Answers `NEWS`, `REMOVE`, `REMOVED`, `RELAY`, `DELETIONS` and `REFUSING`.
 
 use std::sync::Arc;
 
 use wiber_broker::{NotStored, ReadError, RelayListener, platform::runtime};
-use wiber_protocol::people::{PeopleCommand, PeopleReply};
+use wiber_protocol::{
+    gateway::{GatewayCommand, GatewayReply},
+    people::{PeopleCommand, PeopleReply},
+};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
@@ -36,6 +39,27 @@ impl Responder<'_> {
             }
         };
         self.write_people_reply(read.map_err(Into::into));
+        Ok(())
+    }
+
+    pub(super) async fn answer_gateway_command(
+        &mut self,
+        command: GatewayCommand,
+    ) -> Result<(), Disconnected> {
+        let session = self.session;
+        let result = match command {
+            GatewayCommand::Deletions(topic) => self
+                .wait(session.topic_deletions(&topic))
+                .await?
+                .map(GatewayReply::Deletions),
+            GatewayCommand::Refusing(outage) => {
+                session.note_user_outage(outage).map(|()| GatewayReply::Noted)
+            }
+        };
+        match result {
+            Ok(reply) => reply.write(&mut self.out),
+            Err(error) => self.refuse_read(&error.into(), "the deleted topics"),
+        }
         Ok(())
     }
 

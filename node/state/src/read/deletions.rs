@@ -3,9 +3,25 @@
 
 use std::sync::Arc;
 
-use crate::{State, Topic};
+use wiber_protocol::gateway::Deletions;
+
+use crate::{DELETED_TOPIC_TTL_MS, State, Topic};
 
 impl State {
+    /// Returns what is remembered of the deleted topics of this name.
+    pub fn deletions_of(&self, name: &str) -> Deletions {
+        let topic = self.topics.get(name);
+        // Names are forgotten early only at the limit. Half of it counts too, because deleted topics may have been
+        // written again since.
+        let oldest_ms = self.topics.oldest_deletion_among(self.format.limits.topics / 2);
+        Deletions {
+            created: topic.map(|topic| topic.created_index),
+            count: topic.map_or(0, Topic::generation),
+            remembered_ms: DELETED_TOPIC_TTL_MS,
+            complete_ms: oldest_ms.map(|at_ms| self.clock_ms.saturating_sub(at_ms)),
+        }
+    }
+
     /// Returns the topics whose start offset has moved since the log index `from` (inclusive), other than by the
     /// cluster's retention. A topic can occur several times. Returns `None` if `from` is too far in the past.
     pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {

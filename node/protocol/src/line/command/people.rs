@@ -184,7 +184,7 @@ impl PeopleReply {
     }
 }
 
-fn push_json(out: &mut Vec<u8>, start: &str, document: &impl Serialize) {
+pub(super) fn push_json(out: &mut Vec<u8>, start: &str, document: &impl Serialize) {
     let json = serde_json::to_string(document).expect("JSON can represent every reply");
     push_fmt(out, format_args!("{start} {json}\n"));
 }
