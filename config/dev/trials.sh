@@ -2,7 +2,7 @@
 # The tests that take too long for `./dev test --all`, or need other builds.
 
 # Every later version must run beside these releases, and open their data.
-releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9"
+releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c"
 
 # Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {

@@ -1,8 +1,14 @@
 //! The counters of the app port (the port for an application's end users). The metrics and the dashboard show them.
 
+mod usage;
+
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use parking_lot::Mutex;
+use wiber_protocol::gateway::UserOutage;
 use wiber_telemetry::metrics::{Kind, Page};
+
+use self::usage::DailyUsage;
 
 /// Why the port has refused a command or closed a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +23,7 @@ pub(crate) enum Cause {
     Messages,
     Reads,
     Size,
+    Bytes,
     Conversations,
     Connections,
     Topics,
@@ -37,6 +44,7 @@ const LABELS: [&str; Cause::Unavailable as usize + 1] = [
     "messages",
     "reads",
     "size",
+    "bytes",
     "conversations",
     "connections",
     "topics",
@@ -45,8 +53,21 @@ const LABELS: [&str; Cause::Unavailable as usize + 1] = [
     "unavailable",
 ];
 
+/// Whether the port can serve users, as last checked.
+#[derive(Clone, Default)]
+pub(crate) struct Health {
+    pub(crate) outages: Vec<UserOutage>,
+    /// The bytes that all users together may still store, if a node reports its disk.
+    pub(crate) free_bytes: Option<u64>,
+    /// The bytes that one user may store in a day.
+    pub(crate) budget_bytes: Option<u64>,
+}
+
 #[derive(Default)]
 pub(crate) struct AppFigures {
+    pub(crate) health: Mutex<Health>,
+    pub(crate) usage: Mutex<DailyUsage>,
+    pub(crate) stored_bytes: AtomicU64,
     pub(crate) users: AtomicUsize,
     pub(crate) sockets: AtomicUsize,
     pub(crate) max_sockets: AtomicUsize,
@@ -100,6 +121,25 @@ impl AppFigures {
             "Messages that users have sent.",
         );
         page.write_single_metric(Kind::Counter, name, help, self.messages.load(Relaxed));
+        let (name, help) = (
+            "wiber_gateway_app_stored_bytes_total",
+            "Bytes that count towards the users' budgets.",
+        );
+        page.write_single_metric(Kind::Counter, name, help, self.stored_bytes.load(Relaxed));
+        let health = self.health.lock().clone();
+        if let Some(bytes) = health.free_bytes {
+            let help = "Bytes that all users together may still store.";
+            page.write_single_metric(Kind::Gauge, "wiber_gateway_app_free_bytes", help, bytes);
+        }
+        let name = "wiber_gateway_app_refusing_all";
+        page.write_metric_header(Kind::Gauge, name, "1 while all users are refused for this cause.");
+        for outage in UserOutage::ALL {
+            page.sample(
+                name,
+                &[("cause", outage.word())],
+                u8::from(health.outages.contains(outage)),
+            );
+        }
         let name = "wiber_gateway_app_refusals_total";
         page.counter(name, "Refused commands and closed sockets of users.");
         for (cause, count) in self.refusals() {

@@ -7,6 +7,7 @@
 //! | [`store`] | the only way to the cluster. Each method takes the [`user`] |
 //! | [`roster`], [`mailbox`] | find the sockets for presence, typing, news and removals |
 //! | [`keys`], [`token`], [`rights`], [`limits`] | who a user is, and what that user may do |
+//! | [`warnings`] | tell the operator once that a token may not do what its author expects |
 //! | [`wire`], [`payload`], [`position`], [`refusal`] | the protocol's messages, data, epochs and codes |
 
 mod cursor;
@@ -25,6 +26,7 @@ mod socket;
 mod store;
 mod token;
 mod user;
+mod warnings;
 mod wire;
 
 use std::{
@@ -83,7 +85,8 @@ pub(crate) struct AppPortOptions {
     #[arg(long, env = "WIBER_APP_AUDIENCE", value_name = "NAME", requires = "app_port")]
     app_audience: Option<String>,
     /// Change a per-user limit (repeatable). The defaults: sockets=20, subscriptions=500, messages=20 (a second),
-    /// reads=100 (a second), size=65536 (bytes), conversations=60 (new ones an hour)
+    /// reads=100 (a second), size=65536 (bytes), conversations=60 (new ones an hour), bytes (stored a day:
+    /// a hundredth of the free disk space)
     #[arg(
         long,
         env = "WIBER_APP_LIMIT",
@@ -92,6 +95,10 @@ pub(crate) struct AppPortOptions {
         requires = "app_port"
     )]
     app_limit: Vec<String>,
+    /// Let only users with the right `hst` recover missed messages. Otherwise every subscriber can read a channel's whole
+    /// past
+    #[arg(long, env = "WIBER_APP_RECOVERY_NEEDS_HISTORY", value_parser = clap::builder::BoolishValueParser::new())]
+    app_recovery_needs_history: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +118,7 @@ pub(crate) struct AppPort {
     pub(crate) url: String,
     keys: Keys,
     limits: Limits,
+    recovery_needs_history: bool,
 }
 
 /// The parts of the gateway that the port works with.
@@ -153,6 +161,7 @@ impl AppPort {
             url,
             keys,
             limits,
+            recovery_needs_history: options.app_recovery_needs_history,
         }))
     }
 
@@ -169,7 +178,14 @@ impl AppPort {
             });
             Port {
                 keys: self.keys,
-                store: Store::new(parts.messages, parts.client, people, parts.cluster),
+                store: Store::new(
+                    parts.messages,
+                    parts.client,
+                    people,
+                    parts.cluster,
+                    figures.clone(),
+                    self.recovery_needs_history,
+                ),
                 roster: Roster::new(self.limits, figures.clone()).into(),
                 strangers: PendingLogins::new(max_sockets.div_ceil(4).min(MAX_UNAUTHENTICATED_SOCKETS)),
                 // Ping users less often than the gateway's other WebSockets, because each ping wakes a phone. With the
@@ -183,6 +199,8 @@ impl AppPort {
         });
         let upkeep = port.clone().run_maintenance();
         tokio::spawn(parts.closing.clone().run_until_cancelled_owned(upkeep));
+        let health = port.clone().watch_health();
+        tokio::spawn(parts.closing.clone().run_until_cancelled_owned(health));
         let router = routes::router(port, parts.sockets);
         tokio::spawn(http::serve(
             self.listener,

@@ -126,11 +126,17 @@ impl Cluster {
         members.find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
     }
 
-    /// Maps the status of each live cluster member to a value.
-    pub(crate) fn map_live_members<T>(&self, value: impl Fn(&NodeStatus) -> T) -> Vec<T> {
+    /// Maps the status of each live voter to a value. Also returns the number of all voters.
+    pub(crate) fn map_live_voters<T>(&self, value: impl Fn(&NodeStatus) -> T) -> (Vec<T>, usize) {
         let builder = self.inner.builder.lock();
-        let members = (builder.view().nodes.iter()).filter(|node| node.live && node.takes_part());
-        (members.filter_map(|node| node.status.as_ref().map(&value))).collect()
+        let voters = (builder.view().nodes.iter())
+            .filter(|node| node.takes_part() && node.standing != wiber_protocol::status::Standing::Learner);
+        let statuses = voters.filter_map(|node| node.status.as_ref());
+        let count = |status: &NodeStatus| 1 + status.peers.iter().filter(|peer| peer.voter).count();
+        (
+            statuses.clone().map(value).collect(),
+            statuses.map(count).max().unwrap_or(0),
+        )
     }
 
     /// Returns the newest membership that any node has reported. The view can lag a moment behind it.
@@ -206,7 +212,7 @@ impl Cluster {
                 .is_some_and(|(_, cause)| wiber_protocol::denial::is_of_command(cause))
         };
         self.denial_reason()
-            .filter(|text| !lacks_right(text) && self.map_live_members(|_| ()).is_empty())
+            .filter(|text| !lacks_right(text) && self.map_live_voters(|_| ()).0.is_empty())
     }
 
     pub(crate) fn set_denial(&self, node: usize, denial: Option<String>) {

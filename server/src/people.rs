@@ -12,10 +12,11 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
-use wiber_client::Client;
+use wiber_client::{Client, ReadError};
 pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
     conversation::{people_of, sorted_topic},
+    gateway::UserOutage,
     people::{NewsPage, Removal},
 };
 
@@ -94,6 +95,8 @@ struct Shared {
     removals: Mutex<HashMap<[u8; 16], i64>>,
     /// Whether the gateway has begun to follow changes to conversations. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
+    /// Why the last request for news has failed, if it has.
+    outage: Mutex<Option<UserOutage>>,
     presence: Mutex<Presence>,
     presence_changed: Notify,
 }
@@ -102,6 +105,14 @@ struct Shared {
 pub(crate) struct PresenceGuard {
     shared: Arc<Shared>,
     number: u64,
+}
+
+impl PresenceGuard {
+    /// Replaces what others see of the socket, without a leave or a join.
+    pub(crate) fn update(&self, who: &Arc<SocketIdentity>) {
+        self.shared.presence.lock().update(self.number, who);
+        self.shared.presence_changed.notify_one();
+    }
 }
 
 impl Drop for PresenceGuard {
@@ -119,6 +130,7 @@ impl People {
         let shared = Arc::new(Shared {
             client,
             removals: Mutex::default(),
+            outage: Mutex::default(),
             follows_news: watch::Sender::new(false),
             presence: Mutex::new(Presence::new(rand::random())),
             presence_changed: Notify::new(),
@@ -153,6 +165,11 @@ impl People {
         let is_valid = admission.removed_ms == 0
             || iat_s.is_some_and(|iat_s| iat_s.saturating_mul(1_000) > admission.removed_ms);
         is_valid.then_some(admission).ok_or(NotAdmitted::Removed)
+    }
+
+    /// Returns why the gateway gets no news, and so admits nobody.
+    pub(crate) fn outage(&self) -> Option<UserOutage> {
+        *self.shared.outage.lock()
     }
 
     /// Returns whether the user has been removed since `admission` was granted.
@@ -193,7 +210,12 @@ impl Shared {
     async fn follow_news(self: Arc<Self>, sink: Sink) {
         let (mut feed, mut failures) = (self.client.follow_news(), 0_u64);
         loop {
-            match feed.next().await {
+            let next = feed.next().await;
+            *self.outage.lock() = next.as_ref().err().map(|error| match error {
+                ReadError::Rejected(_) => UserOutage::Rights,
+                _ => UserOutage::Unavailable,
+            });
+            match next {
                 Ok(page) => {
                     failures = 0;
                     self.follows_news.send_replace(true);

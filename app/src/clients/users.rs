@@ -1,9 +1,10 @@
-//! Shows an application's end users on this gateway, and the reasons why the gateway refused users.
+//! Shows an application's end users on this gateway, who stores most, and the reasons why the gateway refused users.
 
 use leptos::prelude::*;
 use wiber_api::{
+    bidi::isolate_bidi,
     console::AppUsers,
-    words::{count_with_noun, group_digits},
+    words::{bytes, count_with_noun, group_digits},
 };
 
 use crate::{
@@ -16,6 +17,11 @@ use crate::{
 };
 
 const COLUMNS: Columns = &[("", "cause of refusal"), ("num", "since the gateway started")];
+const STORED_COLUMNS: Columns = &[
+    ("", "who stores most"),
+    ("num", "within a day"),
+    ("num", "refused messages"),
+];
 
 pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
     let connected = memo(move || {
@@ -38,10 +44,52 @@ pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
         });
         rows.collect()
     });
+    let warnings = memo(move || {
+        let warnings = figures.get().unwrap_or_default().warnings;
+        warnings
+            .iter()
+            .flat_map(|text| ["! ", text, ". "])
+            .collect::<String>()
+    });
+    let budget = memo(move || {
+        let now = figures.get().unwrap_or_default();
+        now.budget_bytes
+            .zip(now.free_bytes)
+            .map_or_else(String::new, |(budget, free)| {
+                format!(
+                    "Each user may store {} a day. {} are left for all users.",
+                    bytes(budget),
+                    bytes(free)
+                )
+            })
+    });
+    let stored = memo(move || {
+        let users = figures.get().unwrap_or_default().storing_most.into_iter();
+        let rows = users.map(|each| {
+            let texts = [
+                isolate_bidi(&each.user),
+                bytes(each.bytes),
+                group_digits(each.refused),
+            ];
+            (
+                each.user,
+                texts.iter().map(|text| Markup::from_part(text)).collect(),
+            )
+        });
+        rows.collect()
+    });
     let is_open = memo(move || figures.read().is_some());
     let card = move || {
         let content = vec![
+            paragraph("alarm", warnings),
             paragraph("", connected),
+            paragraph("", budget),
+            sheet(
+                STORED_COLUMNS,
+                stored,
+                memo(|| "No user has stored anything within a day.".to_owned()),
+                None,
+            ),
             sheet(COLUMNS, rows, memo(|| "Nothing was refused.".to_owned()), None),
         ];
         section(

@@ -146,7 +146,10 @@ fn Warnings(facts: ClusterSignals) -> impl IntoView {
         });
         for node in nodes.iter().filter(|node| node.takes_part()) {
             for warning in node.status.iter().flat_map(|status| &status.warnings) {
-                if !warnings.contains(warning) {
+                // A gateway's report is in the list of what needs attention.
+                if !warnings.contains(warning)
+                    && wiber_protocol::gateway::UserOutage::from_warning(warning).is_none()
+                {
                     warnings.push(warning.clone());
                 }
             }

@@ -23,6 +23,27 @@ pub struct AppUsers {
     pub subscriptions: u64,
     /// The refusals since the gateway started. The most frequent cause comes first.
     pub refusals: Vec<RefusalCount>,
+    /// The bytes that all users together may still store. `null` while no node reports its disk.
+    #[serde(default)]
+    pub free_bytes: Option<u64>,
+    /// The bytes that one user may store in a day. `null` while no node reports its disk.
+    #[serde(default)]
+    pub budget_bytes: Option<u64>,
+    /// The ten users who have used most of their budget, the largest first.
+    #[serde(default)]
+    pub storing_most: Vec<StoredByUser>,
+    /// Why the gateway refuses all users, if it does.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StoredByUser {
+    pub user: String,
+    pub bytes: u64,
+    /// How many of the user's messages the budget has refused.
+    pub refused: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use wiber_client::SubscriptionEvent;
 use super::{
     limits::{Account, WaitingRateLimit},
     payload::publication,
+    position::Origin,
     store::{Following, size_of_body},
     wire::{
         Codec,
@@ -26,16 +27,6 @@ use crate::feeds::{Encoding, Event};
 /// While a client catches up on missed records, each rate-limit pause is lengthened by this much, so that several
 /// records can be written at once.
 const PAUSE_STEP: Duration = Duration::from_millis(5);
-
-/// Why a cursor delivers nothing more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StopReason {
-    /// The topic has just received its first record. That changes its epoch, which identifies the topic that an offset
-    /// belongs to. So the client must learn the new epoch before it saves an offset.
-    FirstRecord,
-    /// Records were deleted before the client got them, or the topic or the cluster was replaced.
-    Loss,
-}
 
 pub(super) struct Cursor {
     following: Following,
@@ -51,12 +42,13 @@ impl Cursor {
         })
     }
 
+    /// Returns `None` if records were deleted before the client got them, or the topic or the cluster was replaced.
     pub(super) fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
         codec: Codec,
         account: &Account,
-    ) -> Poll<Result<Bytes, StopReason>> {
+    ) -> Poll<Option<Bytes>> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
@@ -67,13 +59,15 @@ impl Cursor {
                 Some(Event::Notice(notice))
                     if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
                 Some(Event::Live) => {}
-                Some(Event::Notice(_)) | None => return Poll::Ready(Err(StopReason::Loss)),
+                Some(Event::Notice(_)) | None => return Poll::Ready(None),
             }
         };
-        match self.following.epoch.origin {
-            None => return Poll::Ready(Err(StopReason::FirstRecord)),
-            Some(origin) if record.line.log_index < origin => return Poll::Ready(Err(StopReason::Loss)),
-            Some(_) => {}
+        let (origin, log_index) = (&mut self.following.epoch.origin, record.line.log_index);
+        match *origin {
+            // The topic's first record: any topic that is created after it is another one.
+            Origin::Absent(absence) if absence.log_index < log_index => *origin = Origin::Created(log_index),
+            Origin::Created(index) if index <= log_index => {}
+            _ => return Poll::Ready(None),
         }
         if record.line.offset <= self.following.end {
             let until = account.spend(
@@ -87,7 +81,7 @@ impl Cursor {
             Codec::Json => Encoding::AppJson,
             Codec::Protobuf => Encoding::AppProtobuf,
         };
-        Poll::Ready(Ok(record.encoded(encoding, |record| {
+        Poll::Ready(Some(record.encoded(encoding, |record| {
             codec.encode(&Reply::push(
                 &record.line.topic,
                 PushEvent::Pub(publication(codec, &record.line)),
@@ -98,9 +92,11 @@ impl Cursor {
     /// Returns whether the topic that the client was following has been replaced by a newer topic of the same name.
     fn is_replaced(&self) -> bool {
         let Following { reader, epoch, .. } = &self.following;
-        epoch.origin.is_some()
-            && reader
-                .topic_end()
-                .is_some_and(|end| end.cluster != epoch.cluster || end.origin.created_index > epoch.origin)
+        reader.topic_end().is_some_and(|end| {
+            end.cluster != epoch.cluster
+                || epoch
+                    .created_index()
+                    .is_some_and(|index| end.origin.created_index > Some(index))
+        })
     }
 }

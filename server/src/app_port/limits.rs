@@ -4,7 +4,7 @@
 //! allowance will be available again.
 
 use std::{
-    num::NonZeroU32,
+    num::{NonZeroU32, NonZeroU64},
     sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
@@ -27,6 +27,10 @@ const RECORDS_PER_READ: u32 = 100;
 const REFUSAL_UNITS: u32 = 16;
 /// The frame size limit includes this many extra bytes, because an SDK sends all its subscriptions in one frame.
 const FRAME_EXTRA_BYTES: usize = 256 << 10;
+/// By default, a user may store `1 / DAILY_SHARE_DIVISOR` of the users' free disk space in a day, and at least
+/// `MIN_DAILY_BYTES` more than one message.
+const DAILY_SHARE_DIVISOR: u64 = 100;
+const MIN_DAILY_BYTES: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -36,6 +40,8 @@ pub(super) struct Limits {
     reads_per_s: u32,
     pub size_bytes: u32,
     conversations_per_h: u32,
+    /// `None` for a share of the free space.
+    bytes_per_day: Option<NonZeroU64>,
 }
 
 impl Limits {
@@ -48,12 +54,13 @@ impl Limits {
             reads_per_s: 100,
             size_bytes: 64 << 10,
             conversations_per_h: 60,
+            bytes_per_day: None,
         };
         for change in changes {
             let usage = || {
                 format!(
                     "--app-limit {change}: expected NAME=NUMBER with a number from 1 on; the names are sockets, \
-                     subscriptions, messages, reads, size and conversations"
+                     subscriptions, messages, reads, size, conversations and bytes"
                 )
             };
             let (name, value) = change.split_once('=').ok_or_else(usage)?;
@@ -64,11 +71,21 @@ impl Limits {
                 "reads" => &mut limits.reads_per_s,
                 "size" => &mut limits.size_bytes,
                 "conversations" => &mut limits.conversations_per_h,
+                "bytes" => {
+                    limits.bytes_per_day = Some(value.parse().map_err(|_| usage())?);
+                    continue;
+                }
                 _ => return Err(usage()),
             };
             *limit = value.parse::<NonZeroU32>().map_err(|_| usage())?.get();
         }
         Ok(limits)
+    }
+
+    /// Returns how much one user may store in a day, while `free_bytes` are left for all users.
+    pub(super) fn bytes_per_day(&self, free_bytes: u64) -> u64 {
+        let share = (free_bytes / DAILY_SHARE_DIVISOR).max(MIN_DAILY_BYTES + u64::from(self.size_bytes));
+        self.bytes_per_day.map_or(share, NonZeroU64::get)
     }
 
     /// Returns the size of the largest frame. A larger one closes the socket.
@@ -142,6 +159,12 @@ impl Account {
         }
         *paid_at = later;
         Ok(())
+    }
+
+    /// Counts a read without refusing it. Later reads are refused until the rate has made up for it.
+    pub(super) fn overdraw_reads(&self, now: Instant) {
+        let paid_at = &mut self.rates.lock()[RefusingRateLimit::Reads as usize];
+        *paid_at = now.max(*paid_at) + SECOND / self.limits.reads_per_s;
     }
 
     /// Refunds one unit of the limit on new conversations. Call it when a conversation's first message was not stored.

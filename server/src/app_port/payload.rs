@@ -10,6 +10,7 @@ use serde_json::Value;
 use wiber_client::RecordLine;
 use wiber_protocol::{
     conversation::{HEADER_SENDER, split_sender},
+    job_op::HEADER_CONTENT_TYPE,
     topic_op::CONVERSATION_PREFIX,
 };
 
@@ -125,6 +126,13 @@ pub(super) fn id_prefix(user: &str) -> String {
     format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
 }
 
+fn is_plain_text(record: &RecordLine) -> bool {
+    record.headers.iter().any(|(name, value)| {
+        let media_type = value.split(';').next().unwrap_or_default().trim();
+        name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE) && media_type.eq_ignore_ascii_case("text/plain")
+    })
+}
+
 /// Converts a record to the form that users receive. It omits the record's key and all headers but the sender, which
 /// are for the backend only.
 pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
@@ -133,7 +141,14 @@ pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
         record.text.clone().into()
     });
     let header = record.headers.get(HEADER_SENDER).map(String::as_str);
-    let (sender, payload) = Payload::from_record_body(&body, &record.topic, header);
+    let (sender, mut payload) = Payload::from_record_body(&body, &record.topic, header);
+    // Objects and arrays stay JSON, because backends send serialised JSON as a string, which a library marks as text.
+    if let Payload::Json(text) = payload
+        && !text.trim_start().starts_with(['{', '['])
+        && is_plain_text(record)
+    {
+        payload = Payload::Text(text.into());
+    }
     let given_id = header.and_then(|user| record.id.strip_prefix(&id_prefix(user)));
     let mut tags = BTreeMap::from([
         ("id".to_owned(), given_id.unwrap_or(&record.id).to_owned()),

@@ -10,6 +10,8 @@ use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
 
 /// The interval of the check for topics that have become queues. Users lose access to such a topic within this time.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of the check whether all users are refused.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Port {
     pub keys: Keys,
@@ -25,6 +27,16 @@ impl Port {
     pub(super) fn count_refusal(&self, refusal: &Refusal) {
         if let Some(cause) = refusal.cause {
             self.roster.figures.count_refusal(cause);
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn watch_health(self: Arc<Self>) {
+        loop {
+            sleep(HEALTH_INTERVAL).await;
+            self.store
+                .report_health(&self.roster.limits, HEALTH_INTERVAL)
+                .await;
         }
     }
 

@@ -37,6 +37,18 @@ impl Refusal {
         Cause::Topics,
         "the cluster has no room for a new channel: try again later",
     );
+    pub(super) const CLUSTER_LIMIT: Self = Self::new(
+        100,
+        Cause::Unavailable,
+        "the cluster has reached a limit: try again later",
+    );
+    /// Not the code 109, after which an SDK would fetch a new token that is just as early.
+    pub(super) const EARLY_TOKEN: Self = Self::new(
+        100,
+        Cause::InvalidToken,
+        "the token's `iat` or `nbf` is in the future: try again later",
+    );
+    pub(super) const LATE_REFRESH: Self = Self::uncounted(100, "the subscription has ended: subscribe again");
     pub(super) const DENIED: Self = Self::new(103, Cause::Permission, "permission denied");
     pub(super) const UNSORTED_CONVERSATION: Self = Self::new(
         103,
@@ -75,6 +87,9 @@ impl Refusal {
     pub(super) const TOKEN_TIMEOUT: Self =
         Self::new(3502, Cause::InvalidToken, "stale: no valid token in time");
     pub(super) const USER_REMOVED: Self = Self::new(3503, Cause::RemovedUser, "this user was removed");
+    pub(super) const MALFORMED_FRAME: Self =
+        Self::new(1002, Cause::BadRequest, "the frame violates RFC 6455");
+    pub(super) const NOT_UTF8: Self = Self::new(1007, Cause::BadRequest, "a text message must be UTF-8");
     pub(super) const LARGE_FRAME: Self = Self::new(1009, Cause::Size, "the frame is too large");
 
     const fn new(code: u16, cause: Cause, text: &'static str) -> Self {

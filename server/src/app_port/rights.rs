@@ -2,11 +2,11 @@
 //!
 //! Whether a topic is a queue is checked in [`super::store`], because only the cluster knows that.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 use wiber_protocol::{
-    conversation::{people_of, topic_of},
+    conversation::{people_of, sorted_topic, topic_of},
     jobs::RESULTS_PREFIX,
     line::check_topic,
     pattern::Pattern,
@@ -64,6 +64,17 @@ enum Matching {
 }
 
 impl Capability {
+    /// Returns the conversations of `user` that this item names literally, in their canonical spelling.
+    fn own_conversations(&self, user: &str) -> impl Iterator<Item = String> {
+        let literal = self
+            .channels
+            .iter()
+            .filter(|name| self.matching.is_none() || !name.contains('*'));
+        literal
+            .map(|name| sorted_topic(name).unwrap_or_else(|| name.clone()))
+            .filter(move |name| is_conversation_of(user, name))
+    }
+
     fn covers_channel(&self, channel: &str) -> bool {
         self.channels.iter().any(|name| match self.matching {
             Some(Matching::Wildcard) => matches_wildcard(name, channel),
@@ -90,15 +101,44 @@ fn matches_wildcard(pattern: &str, channel: &str) -> bool {
 pub(super) struct Rights {
     pub has_conversations: bool,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
-    pub caps: Vec<Capability>,
+    caps: Vec<Capability>,
+    /// For each of the user's conversations that `caps` names literally, what the first such item allows.
+    named_conversations: HashMap<String, RightSet>,
     /// The channels that the token lists in its JWT claim `channels`. The user can only subscribe to these.
-    pub claimed: Vec<String>,
+    pub claimed: BTreeSet<String>,
     /// The rights from the claim `allow` of each subscription token, by channel. An entry is removed when its
     /// subscription ends.
     pub by_token: HashMap<String, RightSet>,
 }
 
 impl Rights {
+    pub(super) fn set_caps(&mut self, user: &str, caps: Vec<Capability>) {
+        let named = caps
+            .iter()
+            .rev()
+            .flat_map(|cap| cap.own_conversations(user).map(|name| (name, cap.allow)));
+        self.named_conversations = named.collect();
+        self.caps = caps;
+    }
+
+    /// Returns whether a cap lists only some rights for a conversation in which the user has all four anyway.
+    pub(super) fn has_ineffective_cap(&self) -> bool {
+        self.has_conversations
+            && self
+                .named_conversations
+                .values()
+                .any(|set| (1..4).contains(&set.0.count_ones()))
+    }
+
+    /// Returns whether a cap closes this conversation, in any spelling. No other grant opens it then.
+    fn is_closed(&self, channel: &str) -> bool {
+        !self.named_conversations.is_empty()
+            && (self
+                .named_conversations
+                .get(sorted_topic(channel).as_deref().unwrap_or(channel)))
+            .is_some_and(|set| set.0 == 0)
+    }
+
     pub(super) fn permits(&self, user: &str, right: Right, channel: &str) -> bool {
         let subscribes = right == Right::Subscribe;
         if let Some(owner) = channel.strip_prefix(PERSONAL_PREFIX) {
@@ -106,13 +146,14 @@ impl Rights {
         }
         let cap = self.caps.iter().find(|cap| cap.covers_channel(channel));
         is_open_to_users(channel)
+            && !self.is_closed(channel)
             && (self.has_conversations && is_conversation_of(user, channel)
                 || cap.is_some_and(|cap| cap.allow.has(right))
                 || self
                     .by_token
                     .get(channel)
                     .is_some_and(|allowed| subscribes || allowed.has(right))
-                || subscribes && self.claimed.iter().any(|name| name == channel))
+                || subscribes && self.claimed.contains(channel))
     }
 }
 

@@ -292,7 +292,7 @@ impl Listener {
         channels
             .entry(self.channel.clone())
             .or_default()
-            .insert(self.key, (user.who.clone(), mailbox.clone()));
+            .insert(self.key, (user.who(), mailbox.clone()));
     }
 }
 

@@ -84,7 +84,10 @@ async fn open(
         async move { socket.run().await }
     };
     let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
-    let answer = answer.inspect_err(|_| port.roster.figures.count_refusal(Cause::Connections))?;
+    let answer = answer.inspect_err(|_| {
+        port.roster.figures.count_refusal(Cause::Connections);
+        port.store.note_refused_socket();
+    })?;
     // Exempt this socket from the HTTP server's limits on unauthenticated connections. From here until it
     // authenticates, only `eviction` limits the socket, whichever address it comes from.
     upgraded.0.cancel();

@@ -43,6 +43,19 @@ struct State {
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,
+    /// Whether the token of any subscription has expired on this socket.
+    has_expired_subscription: bool,
+    sdk: Sdk,
+}
+
+/// The SDKs that must reconnect where others go on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sdk {
+    /// Version 0.16 subscribes again after the codes 2500 and 2501 only on its next connection.
+    Dart,
+    /// Version 0.12 deadlocks on a temporary error in the answer to `refresh`.
+    Go,
+    Other,
 }
 
 impl Session {
@@ -51,6 +64,8 @@ impl Session {
             verified: Some(verified),
             expires_ms: i64::MAX,
             subscriptions: Vec::new(),
+            has_expired_subscription: false,
+            sdk: Sdk::Other,
         };
         Arc::new(Self {
             port,
@@ -108,7 +123,10 @@ impl Session {
                 self.state.lock().remove(user, &asked.channel);
                 Answer::Unsubscribe(Empty {})
             }
-            Request::Refresh(refresh) => Answer::Refresh(self.refresh(user, seat, &refresh.token).await?),
+            Request::Refresh(refresh) => match self.refresh(user, seat, &refresh.token).await {
+                Err(refusal) if self.state.lock().sdk == Sdk::Go => return Err(refusal.for_connection()),
+                refreshed => Answer::Refresh(refreshed?),
+            },
             Request::SubRefresh(refresh) => {
                 Answer::SubRefresh(self.refresh_subscription(user, &refresh).await?)
             }

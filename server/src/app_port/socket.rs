@@ -116,7 +116,8 @@ impl UserSocket {
             Ok(Received::Close(code)) => return Err(Refusal::uncounted(code.into(), "")),
             Ok(Received::Other) => {}
             Err(Violation::TooLarge) => return Err(Refusal::LARGE_FRAME),
-            Err(Violation::NotUtf8 | Violation::Malformed) => return Err(Refusal::BAD_FRAME),
+            Err(Violation::NotUtf8) => return Err(Refusal::NOT_UTF8),
+            Err(Violation::Malformed) => return Err(Refusal::MALFORMED_FRAME),
         }
         self.run_rate_limited(self.commands.len(), None);
         Ok(())

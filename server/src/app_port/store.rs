@@ -2,6 +2,7 @@
 //! rights.
 
 mod headroom;
+mod health;
 mod queue_check;
 mod reading;
 mod writing;
@@ -15,10 +16,14 @@ use tokio::{
 };
 use wiber_client::{Client, Consistency, ReadError};
 use wiber_net::accept::LogInterval;
-use wiber_protocol::{conversation::sorted_topic, jobs::QUEUE_GROUP};
+use wiber_protocol::{conversation::sorted_topic, denial, jobs::QUEUE_GROUP};
 
-pub(super) use self::reading::{Following, Start, size_of_body};
-use self::{headroom::Headroom, queue_check::QueueCheck};
+pub(super) use self::reading::{Following, OpenedBy, Start, size_of_body};
+use self::{
+    headroom::{FreeCapacity, Headroom},
+    health::Failures,
+    queue_check::QueueCheck,
+};
 use super::{
     limits::RefusingRateLimit,
     refusal::Refusal,
@@ -26,7 +31,7 @@ use super::{
     user::User,
 };
 use crate::{
-    app_figures::Cause,
+    app_figures::{AppFigures, Cause},
     cluster::Cluster,
     messages::Messages,
     people::{Admission, NotAdmitted, People, PresenceGuard, SocketIdentity},
@@ -56,6 +61,9 @@ pub(super) struct Store {
     people: People,
     headroom: Mutex<Headroom>,
     cluster: Cluster,
+    figures: Arc<AppFigures>,
+    failures: Mutex<Failures>,
+    recovery_needs_history: bool,
     queue_check: QueueCheck,
     strong_turns: Semaphore,
     local_turns: Semaphore,
@@ -66,13 +74,23 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new(messages: Messages, client: Client, people: People, cluster: Cluster) -> Self {
+    pub(super) fn new(
+        messages: Messages,
+        client: Client,
+        people: People,
+        cluster: Cluster,
+        figures: Arc<AppFigures>,
+        recovery_needs_history: bool,
+    ) -> Self {
         Self {
             queue_check: QueueCheck::start(client.clone()),
             messages,
             client,
             people,
             cluster,
+            figures,
+            recovery_needs_history,
+            failures: Mutex::default(),
             strong_turns: Semaphore::new(MAX_STRONG_READS),
             local_turns: Semaphore::new(MAX_LOCAL_READS),
             headroom: Mutex::default(),
@@ -110,7 +128,7 @@ impl Store {
     /// Adds a subscriber to the channel's presence list, but only if that user has the right to see the list.
     pub(super) fn join_presence(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
         user.may(Right::Presence, channel)
-            .then(|| self.people.join(channel, &user.who))
+            .then(|| self.people.join(channel, &user.who()))
     }
 
     pub(super) async fn presence(
@@ -150,7 +168,7 @@ impl Store {
     pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {
         self.authorize(user, RefusingRateLimit::Typing, Right::Publish, channel)
             .await?;
-        self.people.typing(channel, &user.who, json);
+        self.people.typing(channel, &user.who(), json);
         Ok(())
     }
 
@@ -174,6 +192,10 @@ impl Store {
         channel: &str,
     ) -> Result<(), Refusal> {
         user.try_consume(rate)?;
+        self.check_right(user, right, channel).await
+    }
+
+    async fn check_right(&self, user: &User, right: Right, channel: &str) -> Result<(), Refusal> {
         if !user.may(right, channel) {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
@@ -187,6 +209,12 @@ impl Store {
                     .await
                     .map_err(|error| self.read_error_refusal(&error))?;
         is_allowed.then_some(()).ok_or(Refusal::DENIED)
+    }
+
+    /// Returns `None` if no voter reports its status.
+    fn free_capacity(&self) -> Option<FreeCapacity> {
+        let (reported, voters) = self.cluster.map_live_voters(FreeCapacity::from_status);
+        FreeCapacity::of_majority(reported, voters)
     }
 
     async fn acquire_read_permit(&self, consistency: Consistency) -> Result<SemaphorePermit<'_>, Refusal> {
@@ -235,11 +263,18 @@ impl Store {
         }
     }
 
+    /// Translates a node's refusal. It is temporary if the cluster lacks room or refuses the gateway's password, because
+    /// the same request succeeds once that has passed.
     fn rejection_refusal(&self, error: &dyn Display) -> Refusal {
-        self.log_and_refuse(
-            error,
-            Refusal::not_available("the cluster refuses this; the gateway's log says why"),
-        )
+        let text = error.to_string();
+        let refusal = match text.trim_start_matches("ERR ").split_once(' ') {
+            Some(("not_marked", reason)) if reason.contains("disk is full") => Refusal::DISK_FULL,
+            Some(("not_marked", reason)) if reason.contains("raise limits.") => Refusal::CLUSTER_LIMIT,
+            Some(("too_many_tracked", _)) => Refusal::CLUSTER_LIMIT,
+            _ if denial::is_of_connection(&text) => Refusal::UNAVAILABLE,
+            _ => Refusal::not_available("the cluster refuses this; the gateway's log says why"),
+        };
+        self.log_and_refuse(error, refusal)
     }
 
     /// Logs `error` for the operator, and returns `refusal`. The error may contain details that a user must not see, such as

@@ -1,5 +1,7 @@
 //! The claims of the two kinds of token: one for a connection, and one for a subscription.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use wiber_protocol::conversation::check_person;
@@ -8,14 +10,15 @@ use super::{
     keys::Keys,
     refusal::Refusal,
     rights::{Capability, RightSet},
+    warnings::warn_once,
 };
 
 /// Maximum size of a token's `info` claim. It is limited because every gateway stores the `info` of each client that is
 /// online.
 const MAX_INFO_BYTES: usize = 1 << 10;
-/// How far in the future a token's issue time (`iat`) can be. Removing a user revokes only the tokens issued before the
-/// removal, so a token with a future `iat` would survive the removal.
-const MAX_IAT_AHEAD_MS: i64 = 10_000;
+/// How far in the future `iat` and `nbf` can be. Removing a user revokes only the tokens issued before the removal, so a
+/// token with a future `iat` would survive the removal.
+const MAX_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value is almost certainly in milliseconds instead of seconds, so
 /// the token would never expire.
 const LATEST_EXP_MS: i64 = 253_402_300_800_000;
@@ -24,6 +27,29 @@ const LATEST_EXP_MS: i64 = 253_402_300_800_000;
 const REFRESH_MARGIN_MS: i64 = 30_000;
 /// Upper limit for the refresh delay that is sent to an SDK. The timers of some SDKs overflow beyond 2³¹ ms.
 const MAX_TTL_S: u32 = 2_000_000;
+/// The claims of Centrifugo that have no effect in Wiber, each with advice.
+const LACKING_CLAIMS: [(&str, &str); 9] = [
+    ("subs", "list the channels in `channels`"),
+    ("b64info", "use `info` in the connection token"),
+    ("data", "send it as a message"),
+    ("b64data", "send it as a message"),
+    (
+        "override",
+        "the rights `prs` and `hst` decide about presence and recovery",
+    ),
+    ("meta", "Wiber has no proxies that could get it"),
+    ("labels", "Wiber does not label connections"),
+    (
+        "iss",
+        "every issuer with a key is accepted, so use --app-audience to tell tokens apart",
+    ),
+    (
+        "jti",
+        "single tokens cannot be revoked, so use `wiber users remove`",
+    ),
+];
+const CONNECTION_CLAIMS: &[&str] = &["info", "conversations", "caps", "channels"];
+const SUBSCRIPTION_CLAIMS: &[&str] = &["allow", "client"];
 
 /// A timestamp from a token's claim, converted to Unix milliseconds. The claim itself is in seconds, with an optional
 /// fraction.
@@ -40,24 +66,31 @@ impl<'de> Deserialize<'de> for UnixMs {
 #[derive(Deserialize)]
 pub(super) struct Claims {
     pub sub: String,
-    pub exp: UnixMs,
+    exp: UnixMs,
+    /// When the connection or subscription ends, instead of at `exp`. 0 means never.
+    expire_at: Option<UnixMs>,
     iat: Option<UnixMs>,
+    nbf: Option<UnixMs>,
     info: Option<Value>,
     /// If `false`, the user gets no automatic rights in their own conversations.
     pub conversations: Option<bool>,
     pub caps: Option<Vec<Capability>>,
     /// The gateway subscribes the socket to these channels.
-    pub channels: Option<Vec<String>>,
+    pub channels: Option<BTreeSet<String>>,
     /// Only a subscription token has this claim.
     channel: Option<String>,
     pub allow: Option<RightSet>,
+    /// The id of the only socket that may use this subscription token.
+    client: Option<Value>,
 }
 
 /// Finds the first malformed claim, and returns the rule that it breaks.
 fn broken_claim_rule(given: &Value) -> &'static str {
     let rules = [
         ("exp", "`exp` must be a number"),
+        ("expire_at", "`expire_at` must be a number"),
         ("iat", "`iat` must be a number"),
+        ("nbf", "`nbf` must be a number"),
         ("conversations", "`conversations` must be true or false"),
         (
             "caps",
@@ -76,6 +109,32 @@ fn broken_claim_rule(given: &Value) -> &'static str {
         .map_or("`sub` must be a string", |(_, rule)| rule)
 }
 
+/// Refuses a token with a valid signature for good. The operator is told, because the backend has made the mistake.
+pub(super) fn refuse_signed(fault: &'static str) -> Refusal {
+    warn_once(fault, format_args!("refusing a correctly signed token: {fault}"));
+    Refusal::invalid_token(fault)
+}
+
+fn warn_of_ignored_claims(given: &Value, is_for_subscription: bool) {
+    let (misplaced, advice) = if is_for_subscription {
+        (CONNECTION_CLAIMS, "it works only in a connection token")
+    } else {
+        (SUBSCRIPTION_CLAIMS, "it works only in a subscription token")
+    };
+    for (claim, advice) in misplaced
+        .iter()
+        .map(|claim| (*claim, advice))
+        .chain(LACKING_CLAIMS)
+    {
+        if !given[claim].is_null() {
+            warn_once(
+                claim,
+                format_args!("a token has the claim `{claim}`, which Wiber ignores: {advice}"),
+            );
+        }
+    }
+}
+
 impl Claims {
     /// Verifies a connection token if `channel` is `None`, and otherwise a subscription token for `channel`.
     pub(super) fn verify(
@@ -85,8 +144,18 @@ impl Claims {
         now_ms: i64,
     ) -> Result<Self, Refusal> {
         let given: Value = keys.verify(token)?;
-        let claims =
-            Self::deserialize(&given).map_err(|_| Refusal::invalid_token(broken_claim_rule(&given)))?;
+        let claims = Self::deserialize(&given).map_err(|_| refuse_signed(broken_claim_rule(&given)))?;
+        warn_of_ignored_claims(&given, claims.channel.is_some());
+        let start_ms = claims
+            .iat
+            .iter()
+            .chain(&claims.nbf)
+            .map(|at| at.0)
+            .fold(now_ms, i64::max);
+        let (is_early, end_ms) = (
+            start_ms > now_ms + MAX_AHEAD_MS,
+            claims.exp.0.min(claims.expires_ms()),
+        );
         let fault = if claims.channel.as_deref() != channel {
             match channel {
                 Some(_) => "the claim `channel` must name this channel",
@@ -94,21 +163,46 @@ impl Claims {
             }
         } else if check_person(&claims.sub).is_err() {
             "`sub` has 1 to 244 bytes and no control characters"
-        } else if claims
-            .iat
-            .is_some_and(|issued| issued.0 > now_ms + MAX_IAT_AHEAD_MS)
-        {
-            "`iat` is in the future; it counts seconds"
+        } else if is_early && start_ms >= end_ms {
+            "`iat` or `nbf` is after the token's end; they count seconds"
         } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
             "`info` has at most 1024 bytes"
         } else if claims.exp.0 > LATEST_EXP_MS {
             "`exp` counts seconds, not milliseconds"
-        } else if claims.exp.0 <= now_ms {
+        } else if claims.expire_at.is_some_and(|at| at.0 > LATEST_EXP_MS) {
+            "`expire_at` counts seconds, not milliseconds"
+        } else if end_ms <= now_ms {
             return Err(Refusal::EXPIRED_TOKEN);
+        } else if is_early {
+            warn_once(
+                "early token",
+                format_args!(
+                    "a token's `iat` or `nbf` is {} s ahead, so its user must wait; check the clocks of the backend and \
+                 of this gateway",
+                    (start_ms - now_ms) / 1_000
+                ),
+            );
+            return Err(Refusal::EARLY_TOKEN);
         } else {
             return Ok(claims);
         };
-        Err(Refusal::invalid_token(fault))
+        Err(refuse_signed(fault))
+    }
+
+    /// Returns when the connection or subscription ends, or `i64::MAX` if it never does.
+    pub(super) fn expires_ms(&self) -> i64 {
+        match self.expire_at {
+            Some(UnixMs(0)) => i64::MAX,
+            at => at.unwrap_or(self.exp).0,
+        }
+    }
+
+    /// Returns whether the socket with this id may use the subscription token.
+    pub(super) fn is_for_client(&self, id: &str) -> bool {
+        self.client
+            .as_ref()
+            .and_then(Value::as_str)
+            .is_none_or(|named| named.is_empty() || named == id)
     }
 
     pub(super) fn issued_s(&self) -> Option<i64> {
@@ -121,9 +215,12 @@ impl Claims {
     }
 
     /// Returns the number of seconds until an SDK should refresh the token. This leaves a margin, so that the new token
-    /// arrives before `exp`.
+    /// arrives in time. Returns 0 if no refresh is needed.
     pub(super) fn ttl_s(&self, now_ms: i64) -> u32 {
-        let left_ms = self.exp.0.saturating_sub(now_ms).max(0);
+        if self.expires_ms() == i64::MAX {
+            return 0;
+        }
+        let left_ms = self.expires_ms().saturating_sub(now_ms).max(0);
         let ttl_s = (left_ms - (left_ms / 4).min(REFRESH_MARGIN_MS)) / 1_000;
         u32::try_from(ttl_s).unwrap_or(MAX_TTL_S).clamp(1, MAX_TTL_S)
     }

@@ -10,11 +10,13 @@ use super::{
     refusal::Refusal,
     rights::{Right, Rights},
     token::Claims,
+    warnings::warn_once,
 };
 use crate::{connections::Connection, people::SocketIdentity};
 
 pub(super) struct User {
-    pub who: Arc<SocketIdentity>,
+    name: String,
+    who: RwLock<Arc<SocketIdentity>>,
     pub account: Arc<Account>,
     pub rights: RwLock<Rights>,
     /// Records that are read for the user count towards this connection's memory budget.
@@ -30,23 +32,38 @@ impl User {
             info: claims.info(),
         };
         Self {
-            who: who.into(),
+            name: claims.sub.clone(),
+            who: RwLock::new(who.into()),
             account,
             rights: RwLock::default(),
             connection,
         }
     }
 
-    /// Replaces the user's rights from the previous connection token with the rights in `claims`.
+    /// Replaces the rights and the `info` of the previous connection token with those in `claims`.
     pub(super) fn apply_claims(&self, claims: Claims) {
+        Arc::make_mut(&mut self.who.write()).info = claims.info();
         let mut rights = self.rights.write();
         rights.has_conversations = claims.conversations.unwrap_or(true);
-        rights.caps = claims.caps.unwrap_or_default();
+        rights.set_caps(&self.name, claims.caps.unwrap_or_default());
         rights.claimed = claims.channels.unwrap_or_default();
+        if rights.has_ineffective_cap() {
+            warn_once(
+                "ineffective cap",
+                format_args!(
+                    "a token's cap lists only some rights for the user's own conversation, which takes no right away; \
+                 allow nothing to close it, or set the claim `conversations` to false"
+                ),
+            );
+        }
+    }
+
+    pub(super) fn who(&self) -> Arc<SocketIdentity> {
+        self.who.read().clone()
     }
 
     pub(super) fn name(&self) -> &str {
-        &self.who.user
+        &self.name
     }
 
     pub(super) fn may(&self, right: Right, channel: &str) -> bool {

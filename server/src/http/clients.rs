@@ -99,7 +99,16 @@ fn app_users(figures: &AppFigures) -> AppUsers {
         cause: cause.to_owned(),
         count,
     };
+    let health = figures.health.lock().clone();
     AppUsers {
+        free_bytes: health.free_bytes,
+        budget_bytes: health.budget_bytes,
+        storing_most: figures.usage.lock().largest(tokio::time::Instant::now()),
+        warnings: health
+            .outages
+            .iter()
+            .map(|outage| outage.warning().to_owned())
+            .collect(),
         users: figures.users() as u64,
         sockets: figures.sockets() as u64,
         subscriptions: figures.subscriptions() as u64,

@@ -152,6 +152,12 @@ impl Channels {
         self.queue_notice(seat, NoticeKind::Join);
     }
 
+    fn update(&mut self, gateway: u64, number: u64, seat: &mut Seat, who: Arc<SocketIdentity>) {
+        self.seats
+            .insert((seat.channel.clone(), gateway, number), who.clone());
+        seat.who = who;
+    }
+
     fn remove(&mut self, gateway: u64, number: u64, seat: Seat) {
         self.seats.remove(&(seat.channel.clone(), gateway, number));
         self.queue_notice(seat, NoticeKind::Leave);
@@ -186,7 +192,10 @@ impl Peer {
         let mut ended = Vec::new();
         match change {
             Change::Join(number, channel, who) => {
-                if let Some((_, listings)) = self.seats.get_mut(&number) {
+                if let Some((seat, listings)) = self.seats.get_mut(&number) {
+                    self.bytes -= seat.bytes();
+                    channels.update(gateway, number, seat, who.into());
+                    self.bytes += seat.bytes();
                     *listings = self.listings;
                 } else if channels.has_room(self.bytes) {
                     let seat = Seat::new(&channel, who);
@@ -251,6 +260,15 @@ impl Presence {
         self.own.insert(number, seat.clone());
         self.channels.add(self.gateway, number, seat);
         number
+    }
+
+    /// Replaces the identity of a seat. Other gateways get a second `Join` with the same number.
+    pub(super) fn update(&mut self, number: u64, who: &Arc<SocketIdentity>) {
+        if let Some(seat) = self.own.get_mut(&number) {
+            self.channels.update(self.gateway, number, seat, who.clone());
+            let change = seat.to_join_change(number);
+            self.send(|| change);
+        }
     }
 
     pub(super) fn leave(&mut self, number: u64) {

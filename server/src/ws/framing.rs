@@ -106,7 +106,9 @@ impl Decoder {
     fn interpret(&mut self, header: &FrameHeader, mut payload: Vec<u8>) -> Result<Received, Violation> {
         let kind = match header.opcode {
             OpCode::Control(Control::Ping) => return Ok(Received::Ping(payload)),
+            OpCode::Control(Control::Close) if payload.len() == 1 => return Err(Violation::Malformed),
             OpCode::Control(Control::Close) => {
+                str::from_utf8(payload.get(2..).unwrap_or_default()).map_err(|_| Violation::NotUtf8)?;
                 let code = payload
                     .first_chunk()
                     .map_or(CloseCode::Normal, |code| u16::from_be_bytes(*code).into());

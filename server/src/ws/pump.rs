@@ -117,7 +117,7 @@ impl Pump {
                         Ok(Received::Other) => {}
                         Err(Violation::TooLarge) => return Some((CloseCode::Size, "the message is too large")),
                         Err(Violation::NotUtf8) => return Some((CloseCode::Invalid, "a text message must be UTF-8")),
-                        Err(Violation::Malformed) => return None,
+                        Err(Violation::Malformed) => return Some((CloseCode::Protocol, "the frame violates RFC 6455")),
                     }
                 },
                 () = &mut ping => {

@@ -1,5 +1,8 @@
 //! Tests the port for applications' users, with a real node. The test client writes the protocol's JSON by hand.
 
+mod claims;
+mod full_disks;
+mod keys;
 mod limits;
 mod messages;
 mod recovery;

@@ -306,7 +306,7 @@ impl Drop for TestGateway {
 
 /// Writes an executable file by running a shell. If this process opened the file itself, a process spawned by a
 /// parallel test could briefly inherit the descriptor. Running the script would then fail with "Text file busy".
-fn write_script(path: &Path, script: &str) {
+pub(crate) fn write_script(path: &Path, script: &str) {
     let write = r#"printf %s "$0" > "$1" && chmod 755 "$1""#;
     crate::tools::assert_succeeds(Command::new("sh").args(["-c", write, script]).arg(path));
 }

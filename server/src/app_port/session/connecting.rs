@@ -1,25 +1,29 @@
 //! The commands `connect` and `refresh`, which take a connection token.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::{Session, subscribing::OpenedBy};
+use super::{Sdk, Session, subscribing::Subscription};
 use crate::{
     app_port::{
         limits::RefusingRateLimit,
         refusal::Refusal,
+        rights::Right,
         roster::RegisteredSocket,
-        token::Claims,
+        store::OpenedBy,
+        token::{Claims, refuse_signed},
         user::User,
+        warnings::warn_once,
         wire::{
+            Codec,
             command::{Connect, Subscribe},
-            reply::{Answer, Connected, Refreshed},
+            reply::{Answer, Connected, PushEvent, Refreshed, Reply, Subscribed},
         },
     },
     cluster::now_ms,
 };
 
 impl Session {
-    pub(super) async fn connect(&self, id: u32, mut asked: Connect) -> Result<(), Refusal> {
+    pub(super) async fn connect(&self, id: u32, asked: Connect) -> Result<(), Refusal> {
         let verified = self
             .state
             .lock()
@@ -30,40 +34,27 @@ impl Session {
         let seat = self.port.roster.register_socket(&claims.sub)?;
         verified.cancel();
         let user = User::new(&claims, seat.account.clone(), self.mailbox.connection.clone());
-        let channels: BTreeSet<_> = claims.channels.iter().flatten().cloned().collect();
         let ttl = self.apply_token(&user, &seat, claims).await?;
         let (mut opened, mut subs) = (Vec::new(), BTreeMap::new());
-        for channel in channels {
-            let Subscribe {
-                recover,
-                offset,
-                epoch,
-                ..
-            } = asked.subs.remove(&channel).unwrap_or_default();
-            let subscribe = Subscribe {
-                channel,
-                recover,
-                epoch,
-                offset,
-                ..Subscribe::default()
-            };
-            match self.open(&user, &subscribe, OpenedBy::Claim).await {
-                Ok((subscription, subscribed)) => {
-                    opened.push(subscription);
-                    subs.insert(subscribe.channel, subscribed);
-                }
-                Err(refusal) if refusal.is_temporary() => return Err(refusal),
-                // A permanent refusal of one channel does not fail the connection. Count the refusal, and omit the
-                // channel from the answer.
-                Err(refusal) => self.port.count_refusal(&refusal),
+        for (subscription, mut subscribed) in self.open_claimed(&user, asked.subs).await? {
+            // Protobuf leaves out an empty value of a map, and Go's SDK then panics.
+            if self.mailbox.codec == Codec::Protobuf && subscribed.data.is_empty() {
+                subscribed.data = b"{}".into();
             }
+            subs.insert(subscription.listener.channel.to_string(), subscribed);
+            opened.push(subscription);
         }
         let mut state = self.state.lock();
+        state.sdk = match asked.name.as_str() {
+            "dart" => Sdk::Dart,
+            "go" => Sdk::Go,
+            _ => Sdk::Other,
+        };
         let (user, _) = self.login.get_or_init(|| (user, seat));
         let connected = Connected {
-            client: user.who.client.clone(),
+            client: user.who().client.clone(),
             version: wiber_protocol::VERSION.to_owned(),
-            expires: true,
+            expires: ttl > 0,
             ttl,
             subs,
             ping: self.port.ping_s,
@@ -92,14 +83,77 @@ impl Session {
             return Err(Refusal::invalid_token("`sub` names another user"));
         }
         let ttl = self.apply_token(user, seat, claims).await?;
+        for (subscription, subscribed) in Box::pin(self.open_claimed(user, BTreeMap::new())).await? {
+            let mut state = self.state.lock();
+            self.mailbox.reply(&Reply::push(
+                &subscription.listener.channel,
+                PushEvent::Subscribe(subscribed.into()),
+            ));
+            self.start(&mut state, user, subscription);
+        }
         Ok(Refreshed {
-            client: user.who.client.clone(),
-            expires: true,
+            client: user.who().client.clone(),
+            expires: ttl > 0,
             ttl,
         })
     }
 
-    /// Applies a token's rights and expiry to the socket. Returns the seconds until the next refresh.
+    /// Prepares a subscription for each channel of the claim `channels` that has none yet. `saved` has the client's
+    /// positions.
+    async fn open_claimed(
+        &self,
+        user: &User,
+        mut saved: BTreeMap<String, Subscribe>,
+    ) -> Result<Vec<(Subscription, Subscribed)>, Refusal> {
+        let claimed = user.rights.read().claimed.clone();
+        let (mut channels, denied): (Vec<_>, Vec<_>) = claimed
+            .into_iter()
+            .partition(|channel| user.may(Right::Subscribe, channel));
+        if channels.len() > user.account.limits.subscriptions as usize {
+            return Err(refuse_signed(
+                "`channels` lists more channels than --app-limit subscriptions allows",
+            ));
+        }
+        // A permanent refusal of one channel does not fail the connection.
+        let omit = |channel: &str, refusal: &Refusal| {
+            self.port.count_refusal(refusal);
+            warn_once(
+                "omitted channel",
+                format_args!(
+                    "leaving out {channel:?} of a token's `channels`: {}",
+                    refusal.text
+                ),
+            );
+        };
+        for channel in denied {
+            omit(&channel, &Refusal::DENIED);
+        }
+        channels.retain(|channel| self.state.lock().find(channel).is_none());
+        let mut opened = Vec::new();
+        for channel in channels {
+            let Subscribe {
+                recover,
+                offset,
+                epoch,
+                ..
+            } = saved.remove(&channel).unwrap_or_default();
+            let subscribe = Subscribe {
+                channel,
+                recover,
+                epoch,
+                offset,
+                ..Subscribe::default()
+            };
+            match self.open(user, &subscribe, OpenedBy::Claim).await {
+                Ok(both) => opened.push(both),
+                Err(refusal) if refusal.is_temporary() => return Err(refusal),
+                Err(refusal) => omit(&subscribe.channel, &refusal),
+            }
+        }
+        Ok(opened)
+    }
+
+    /// Applies a token's rights, `info` and expiry to the socket. Returns the seconds until the next refresh.
     async fn apply_token(
         &self,
         user: &User,
@@ -110,9 +164,19 @@ impl Session {
         let admission = self.port.store.admit(user, claims.issued_s()).await?;
         seat.watch_user_removal(&self.port.store, admission, &self.mailbox);
         let (mut state, ttl) = (self.state.lock(), claims.ttl_s(now_ms()));
-        state.expires_ms = claims.exp.0;
+        state.expires_ms = claims.expires_ms();
+        let has_new_info = claims.info() != user.who().info;
         user.apply_claims(claims);
         self.end_denied_subscriptions(&mut state, user);
+        if has_new_info {
+            for present in state
+                .subscriptions
+                .iter()
+                .filter_map(|each| each.present.as_ref())
+            {
+                present.update(&user.who());
+            }
+        }
         Ok(ttl)
     }
 }

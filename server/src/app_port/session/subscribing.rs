@@ -1,15 +1,13 @@
 //! Starts and ends the subscriptions of a socket.
 
-use tokio_util::task::AbortOnDropHandle;
-
-use super::{Session, State};
+use super::{Sdk, Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
         refusal::{Refusal, UnsubscribeReason},
         rights::Right,
         roster::{Listener, WantedEvents},
-        store::Following,
+        store::OpenedBy,
         token::Claims,
         user::User,
         wire::{
@@ -23,24 +21,14 @@ use crate::{
 
 /// A client sets this bit in `flag` to get an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
-/// How long a [lapsed](Source::Lapsed) subscription is kept after its client was told to subscribe again.
+/// A client that was told to subscribe again must do so within this time. Otherwise it is made to reconnect, because it
+/// may be [`Sdk::Dart`] under another name.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OpenedBy {
-    Client,
-    /// The subscription was opened because the `channels` claim of the user's token lists the channel. An SDK can
-    /// reopen it only by reconnecting.
-    Claim,
-}
 
 pub(super) enum Source {
     /// The user's personal channel. Its notifications arrive through the mailbox.
     Personal,
     Topic(Box<Cursor>),
-    /// The gateway is fetching the topic's new epoch, which changed with the topic's first record. Applies only to
-    /// subscriptions that come from the `channels` claim of the user's token.
-    Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
     /// The client was told to subscribe again. While the gateway waits for it, the client stays in the presence list
     /// and keeps the rights of its subscription token.
     Lapsed,
@@ -50,7 +38,7 @@ pub(super) struct Subscription {
     pub listener: Listener,
     pub opener: OpenedBy,
     pub source: Source,
-    present: Option<PresenceGuard>,
+    pub present: Option<PresenceGuard>,
     expires_ms: i64,
 }
 
@@ -61,7 +49,7 @@ impl Subscription {
 }
 
 impl State {
-    fn find(&mut self, channel: &str) -> Option<&mut Subscription> {
+    pub(super) fn find(&mut self, channel: &str) -> Option<&mut Subscription> {
         self.subscriptions
             .iter_mut()
             .find(|found| *found.listener.channel == *channel)
@@ -112,8 +100,9 @@ impl Session {
             opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
         subscription.present = present.filter(|_| user.may(Right::Presence, &asked.channel));
         if let Some(claims) = token {
-            subscription.expires_ms = claims.exp.0;
-            (subscribed.expires, subscribed.ttl) = (true, claims.ttl_s(now_ms()));
+            subscription.expires_ms = claims.expires_ms();
+            subscribed.ttl = claims.ttl_s(now_ms());
+            subscribed.expires = subscribed.ttl > 0;
         }
         self.answer(id, Answer::Subscribe(subscribed));
         self.start(&mut state, user, subscription);
@@ -143,7 +132,12 @@ impl Session {
             ..Subscribed::default()
         };
         let mut source = Source::Personal;
-        if let Some(following) = self.port.store.follow(user, &asked.channel, saved).await? {
+        if let Some(following) = self
+            .port
+            .store
+            .follow(user, &asked.channel, saved, opener)
+            .await?
+        {
             if asked.recover && !following.is_recovered && asked.flag & REJECT_UNRECOVERED != 0 {
                 return Err(Refusal::UNRECOVERABLE);
             }
@@ -192,16 +186,22 @@ impl Session {
             .verify_subscription_token(user, &asked.channel, &asked.token)
             .await?;
         let mut state = self.state.lock();
-        let subscription = state.find(&asked.channel).ok_or(Refusal::DENIED)?;
-        subscription.expires_ms = claims.exp.0;
+        // An SDK gives a subscription up after a final error, even if it is already subscribing again.
+        let subscription = match (state.has_expired_subscription, state.find(&asked.channel)) {
+            (_, Some(found)) if !found.is_lapsed() => found,
+            (false, None) => return Err(Refusal::DENIED),
+            _ => return Err(Refusal::LATE_REFRESH),
+        };
+        subscription.expires_ms = claims.expires_ms();
         user.rights
             .write()
             .by_token
             .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
         self.end_denied_subscriptions(&mut state, user);
+        let ttl = claims.ttl_s(now_ms());
         Ok(SubRefreshed {
-            expires: true,
-            ttl: claims.ttl_s(now_ms()),
+            expires: ttl > 0,
+            ttl,
         })
     }
 
@@ -216,6 +216,9 @@ impl Session {
             if claims.sub != user.name() {
                 return Err(Refusal::invalid_token("`sub` names another user"));
             }
+            if !claims.is_for_client(&user.who().client) {
+                return Err(Refusal::invalid_token("`client` names another connection"));
+            }
             self.port.store.admit(user, claims.issued_s()).await?;
             Ok(claims)
         };
@@ -226,11 +229,16 @@ impl Session {
     pub(super) fn end_denied_subscriptions(&self, state: &mut State, user: &User) {
         let mut denied = Vec::new();
         for Subscription {
-            listener, present, ..
+            listener,
+            present,
+            opener,
+            ..
         } in &mut state.subscriptions
         {
             let may = |right| user.may(right, &listener.channel);
+            let is_claimed = || user.rights.read().claimed.contains(&*listener.channel);
             if !may(Right::Subscribe)
+                || *opener == OpenedBy::Claim && !is_claimed()
                 || listener.wanted_events() == WantedEvents::Joins && !may(Right::Presence)
             {
                 denied.push(listener.channel.clone());
@@ -256,7 +264,11 @@ impl Session {
                 .iter()
                 .find(|found| found.expires_ms <= now_ms)
         {
+            if expired.is_lapsed() {
+                return Err(Refusal::RECONNECT);
+            }
             let channel = expired.listener.channel.clone();
+            state.has_expired_subscription = true;
             self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Expired);
         }
         let next_ms = state
@@ -275,10 +287,12 @@ impl Session {
         channel: &str,
         ending: UnsubscribeReason,
     ) {
+        let sdk = state.sdk;
         let Some(subscription) = state.find(channel) else {
             return;
         };
-        if subscription.opener == OpenedBy::Claim && ending != UnsubscribeReason::Denied {
+        if (subscription.opener == OpenedBy::Claim || sdk == Sdk::Dart) && ending != UnsubscribeReason::Denied
+        {
             self.mailbox.close(Refusal::RECONNECT);
         } else if !subscription.is_lapsed() {
             let (code, reason) = ending.code_and_reason();

@@ -12,24 +12,30 @@ use crate::app_port::refusal::Refusal;
 const RESERVE_DIVISOR: u64 = 5;
 /// Maximum disk space that is reserved for the backend, however large the disk is.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
+/// Less room than this counts as none. Otherwise most messages could be refused while no outage is reported.
+const MIN_ROOM_BYTES: u64 = 64 << 10;
 /// A node's status shows a change within this time.
 const STATUS_DELAY: Duration = Duration::from_secs(3);
 
 /// The capacity that users may still use, according to the nodes' statuses.
 #[derive(Clone, Copy)]
 pub(super) struct FreeCapacity {
-    topics: u64,
-    bytes: u64,
+    pub topics: u64,
+    pub bytes: u64,
 }
 
 impl FreeCapacity {
     pub(super) fn from_status(status: &NodeStatus) -> Self {
         let dead_bytes = status.cleaning.map_or(0, |cleaning| cleaning.dead_bytes);
-        Self::new(
+        let mut room = Self::new(
             status.limits.map(|limits| limits.topics),
             status.storage.disk.as_ref(),
             dead_bytes,
-        )
+        );
+        if status.storage.is_full || room.bytes < MIN_ROOM_BYTES {
+            room.bytes = 0;
+        }
+        room
     }
 
     fn new(topics: Option<LimitUse>, disk: Option<&DiskStatus>, dead_bytes: u64) -> Self {
@@ -44,11 +50,16 @@ impl FreeCapacity {
         }
     }
 
-    pub(super) fn min_with(self, other: Self) -> Self {
-        Self {
-            topics: self.topics.min(other.topics),
-            bytes: self.bytes.min(other.bytes),
-        }
+    /// Returns the capacity that a majority of all `voters` has. If fewer have reported theirs, returns the smallest.
+    pub(super) fn of_majority(mut reported: Vec<Self>, voters: usize) -> Option<Self> {
+        reported.sort_unstable_by_key(|room| std::cmp::Reverse(room.bytes));
+        reported
+            .into_iter()
+            .take(voters / 2 + 1)
+            .reduce(|one, other| Self {
+                topics: one.topics.min(other.topics),
+                bytes: one.bytes.min(other.bytes),
+            })
     }
 }
 
@@ -80,12 +91,12 @@ impl Headroom {
     pub(super) fn admit_message(
         &mut self,
         room: FreeCapacity,
-        bytes: usize,
+        bytes: u64,
         is_new_topic: bool,
         now: Instant,
     ) -> Result<(), Refusal> {
         self.bytes
-            .try_consume(room.bytes, bytes.max(1) as u64, now)
+            .try_consume(room.bytes, bytes, now)
             .ok_or(Refusal::DISK_FULL)?;
         if is_new_topic {
             self.topics
@@ -102,6 +113,19 @@ impl Headroom {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_majority_of_all_voters_decides_even_if_some_are_down() {
+        let check = |free: &[u64], voters| {
+            let reported = free.iter().map(|&bytes| FreeCapacity { topics: 1, bytes });
+            FreeCapacity::of_majority(reported.collect(), voters).map(|room| room.bytes)
+        };
+        assert_eq!(check(&[0, 9, 5], 3), Some(5));
+        assert_eq!(check(&[0, 9, 5], 5), Some(0));
+        assert_eq!(check(&[0, 9], 3), Some(0));
+        assert_eq!(check(&[9], 3), Some(9));
+        assert_eq!(check(&[], 3), None);
+    }
 
     #[test]
     fn users_leave_a_fifth_even_if_they_are_faster_than_the_status() {

@@ -5,16 +5,20 @@ use wiber_client::{
     Consistency, ConversationPage, ConversationQuery, Read, ReadError, ReadFrom, ReadPage, RecordLine,
     Subscribe, SubscribeStart, tails::EndError,
 };
-use wiber_protocol::conversation::{Conversation, MAX_CONVERSATIONS};
+use wiber_protocol::{
+    conversation::{Conversation, MAX_CONVERSATIONS},
+    gateway::{GatewayCommand, GatewayReply},
+};
 
 use super::Store;
 use crate::{
     app_port::{
         limits::{RefusingRateLimit, WaitingRateLimit},
-        position::{Epoch, StoredOffsets},
+        position::{Absence, Epoch, StoredOffsets},
         refusal::Refusal,
         rights::{PERSONAL_PREFIX, Right},
         user::User,
+        warnings::warn_once,
     },
     feeds::Reader,
 };
@@ -22,6 +26,14 @@ use crate::{
 /// A page of history has at most `PAGE_RECORDS` records and `PAGE_BYTES` bytes. Python's SDK accepts no frame above 1 MiB.
 const PAGE_RECORDS: u64 = 300;
 const PAGE_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OpenedBy {
+    Client,
+    /// The subscription was opened because the `channels` claim of the user's token lists the channel. An SDK can
+    /// reopen it only by reconnecting.
+    Claim,
+}
 
 /// Where a subscription gets its records: a reader that delivers a topic's records after `offset`.
 pub(crate) struct Following {
@@ -62,16 +74,24 @@ impl Store {
         user: &User,
         channel: &str,
         saved: Option<(u64, &str)>,
+        opener: OpenedBy,
     ) -> Result<Option<Following>, Refusal> {
-        self.authorize(user, RefusingRateLimit::Reads, Right::Subscribe, channel)
-            .await?;
+        match opener {
+            OpenedBy::Client => user.try_consume(RefusingRateLimit::Reads)?,
+            // A token with more channels than one burst of reads could otherwise never connect.
+            OpenedBy::Claim => user.account.overdraw_reads(Instant::now()),
+        }
+        self.check_right(user, Right::Subscribe, channel).await?;
         if channel.starts_with(PERSONAL_PREFIX) {
             return Ok(None);
         }
+        let saved = match saved {
+            Some((offset @ 1.., epoch)) => Some((offset, self.resolve_epoch(user, channel, epoch).await?)),
+            other => other.map(|_| (0, String::new())),
+        };
         let recovered = |extent: &StoredOffsets| {
-            saved
-                .filter(|(offset, epoch)| extent.can_resume_from(*offset, epoch))
-                .map(|(offset, _)| offset)
+            let (offset, epoch) = saved.as_ref()?;
+            extent.can_resume_from(*offset, epoch).then_some(*offset)
         };
         let newest = Read::new(channel, ReadFrom::Last);
         let mut extent = self.stored_offsets(channel).await?;
@@ -81,7 +101,9 @@ impl Store {
                 .await?;
             extent = self.stored_offsets(channel).await?;
         }
-        let offset = recovered(&extent).unwrap_or(extent.high_watermark);
+        let resumed = recovered(&extent)
+            .filter(|offset| *offset == extent.high_watermark || self.may_recover(user, channel));
+        let offset = resumed.unwrap_or(extent.high_watermark);
         let mut end = offset;
         if offset < extent.high_watermark {
             // Look up the newest record that still exists. Do not use the high watermark: if that record has expired,
@@ -98,12 +120,70 @@ impl Store {
             .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
         Ok(Some(Following {
             reader: reader.map_err(|error| self.rejection_refusal(&error))?,
-            is_recovered: recovered(&extent).is_some(),
+            is_recovered: resumed.is_some(),
             start: extent.log_start_offset,
             epoch: extent.epoch,
             offset,
             end,
         }))
+    }
+
+    /// Returns whether the user may get records from before the subscription.
+    fn may_recover(&self, user: &User, channel: &str) -> bool {
+        let has_right = user.may(Right::History, channel);
+        if !has_right && !self.recovery_needs_history {
+            warn_once(
+                "recovery",
+                format_args!(
+                    "a user without the right `hst` has recovered earlier messages, and could read a channel's whole past \
+                 in that way; --app-recovery-needs-history prevents it"
+                ),
+            );
+        }
+        has_right || !self.recovery_needs_history
+    }
+
+    /// Returns the topic's epoch if `epoch` is from the time before the topic, and holds for it. Otherwise returns
+    /// `epoch`.
+    async fn resolve_epoch(&self, user: &User, topic: &str, epoch: &str) -> Result<String, Refusal> {
+        let Some((cluster, absence)) = Absence::parse(epoch) else {
+            return Ok(epoch.to_owned());
+        };
+        let turn = self.acquire_read_permit(Consistency::Strong).await?;
+        let reply = Box::pin(
+            self.client
+                .ask_as_gateway(&GatewayCommand::Deletions(topic.to_owned())),
+        )
+        .await;
+        drop(turn);
+        let Some(GatewayReply::Deletions(deletions)) =
+            reply.map_err(|error| self.read_error_refusal(&error))?
+        else {
+            return Ok(epoch.to_owned());
+        };
+        let StoredOffsets {
+            epoch: current,
+            at_ms: now_ms,
+            ..
+        } = self.stored_offsets(topic).await?;
+        if current.created_index() != deletions.created {
+            return Err(Refusal::UNAVAILABLE);
+        }
+        let mut holds = absence.is_ended_by(&deletions, now_ms, now_ms);
+        if !holds {
+            // The client may have been away for long. The oldest record then shows that the topic is old enough.
+            let oldest = Read::new(topic, ReadFrom::Since(0)).limit(1);
+            let page = self.read(user, oldest, Consistency::Strong).await?;
+            holds = page
+                .records
+                .iter()
+                .any(|first| absence.is_ended_by(&deletions, first.corrected_us / 1_000, now_ms));
+        }
+        Ok(if holds && *current.cluster == *cluster {
+            current.to_string()
+        } else {
+            epoch.to_owned()
+        })
     }
 
     /// Reads a page of history. Fails if the offset in `start` comes from another `epoch` than the topic's current one.
@@ -128,9 +208,15 @@ impl Store {
             Start::Oldest => read.from(ReadFrom::Since(0)),
             Start::After(offset) => read.from(ReadFrom::Offset(offset.saturating_add(1))),
         };
+        let is_of_empty_channel = |current: &Epoch| {
+            current.created_index().is_none() && epoch.split('_').next() == Some(&current.cluster)
+        };
+        let epoch = self.resolve_epoch(user, channel, epoch).await?;
         let has_start = |page: &ReadPage, current: &Epoch| match start {
             Start::After(offset) if offset > page.high_watermark => false,
-            Start::After(1..) | Start::Before(1..) => epoch.is_empty() || epoch == current.to_string(),
+            Start::After(1..) | Start::Before(1..) => {
+                epoch.is_empty() || epoch == current.to_string() || is_of_empty_channel(current)
+            }
             _ => true,
         };
         let (page, current) = self.read_current(user, channel, read, has_start).await?;
@@ -228,9 +314,11 @@ impl Store {
         has_start: impl Fn(&ReadPage, &Epoch) -> bool,
     ) -> Result<(ReadPage, Epoch), Refusal> {
         let belongs = |page: &ReadPage, epoch: &Epoch| {
-            page.records
-                .first()
-                .is_none_or(|first| epoch.origin.is_some_and(|origin| origin <= first.log_index))
+            page.records.first().is_none_or(|first| {
+                epoch
+                    .created_index()
+                    .is_some_and(|origin| origin <= first.log_index)
+            })
         };
         let extent = self.stored_offsets(topic).await?;
         match self.read(user, read.clone(), Consistency::Local).await {

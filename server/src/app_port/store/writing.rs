@@ -1,12 +1,12 @@
 //! Stores a user's messages and read markers.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::{Instant, timeout};
 use wiber_client::{Consistency, Publish, PublishError, Published};
-use wiber_protocol::{conversation::HEADER_SENDER, line::check_id};
+use wiber_protocol::{conversation::HEADER_SENDER, denial, line::check_id};
 
-use super::{Store, headroom::FreeCapacity};
+use super::Store;
 use crate::{
     app_figures::Cause,
     app_port::{
@@ -22,6 +22,8 @@ use crate::{
 const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ID_BYTES: usize = 128;
+/// The disk space of a message and of its sender's read marker, without the data, the id and the names.
+const RECORD_BYTES: usize = 300;
 
 impl Store {
     /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
@@ -53,8 +55,10 @@ impl Store {
         if is_new {
             user.try_consume(RefusingRateLimit::Conversations)?;
         }
+        // The channel is also the marker's key, and the user's name is also the prefix of a text.
+        let cost = RECORD_BYTES + bytes + id.map_or(0, str::len) + 2 * (channel.len() + user.name().len());
         let published = self
-            .publish(&publish, bytes, is_new)
+            .publish(user, &publish, cost as u64, is_new)
             .await
             .inspect_err(|refusal| {
                 if is_new && *refusal != Refusal::OUTCOME_UNKNOWN {
@@ -95,8 +99,8 @@ impl Store {
 
     async fn exists(&self, topic: &str) -> Result<bool, Refusal> {
         let extent = self.stored_offsets(topic).await?;
-        if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
-            return Ok(extent.epoch.origin.is_some());
+        if extent.epoch.created_index().is_none() || extent.log_start_offset <= extent.high_watermark {
+            return Ok(extent.epoch.created_index().is_some());
         }
         // The topic has no records left. An empty topic and a deleted topic have the same offset range, so ask the
         // cluster whether the topic still exists.
@@ -105,44 +109,75 @@ impl Store {
         Ok(found.map_err(|error| self.read_error_refusal(&error))?.is_some())
     }
 
-    async fn publish(
-        &self,
-        publish: &Publish,
-        bytes: usize,
-        is_new_topic: bool,
-    ) -> Result<Published, Refusal> {
-        let room = self
-            .cluster
-            .map_live_members(FreeCapacity::from_status)
-            .into_iter()
-            .reduce(FreeCapacity::min_with);
-        let room = room.ok_or_else(|| {
+    /// Deducts a message from the user's budget and from the room of all users, or refuses it.
+    fn reserve(&self, user: &User, bytes: u64, is_new_topic: bool) -> Result<(), Refusal> {
+        let room = self.free_capacity().ok_or_else(|| {
             self.log_and_refuse(&"no node's admin port reports its status", Refusal::UNAVAILABLE)
         })?;
-        let taken = self
-            .headroom
-            .lock()
-            .admit_message(room, bytes, is_new_topic, Instant::now());
-        taken.map_err(|refusal| self.log_and_refuse(&refusal.text, refusal.clone()))?;
-        Box::pin(self.client.send(publish))
-            .await
-            .map_err(|error| match error {
-                PublishError::IdConflict { .. } => {
-                    Refusal::bad_request("this `id` was used for another message")
-                }
-                PublishError::TooLarge { max_bytes } => too_large(max_bytes),
-                PublishError::TooManyTopics { .. } => self.log_and_refuse(&error, Refusal::TOO_MANY_TOPICS),
-                PublishError::Unknown(_) | PublishError::IdExpired { .. } => {
-                    self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN)
-                }
-                PublishError::Unavailable(_) => self.log_and_refuse(&error, Refusal::UNAVAILABLE),
-                _ if error.refusal() == Some(wiber_client::Refusal::TopicFull) => {
-                    Refusal::over_limit(Cause::Size, "the channel is full")
-                }
-                PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => {
-                    self.rejection_refusal(&error)
-                }
-            })
+        let (budget, now) = (user.account.limits.bytes_per_day(room.bytes), Instant::now());
+        let rule = || format!("a user may store {budget} bytes a day");
+        if bytes > budget {
+            return Err(Refusal::over_limit(Cause::Bytes, &rule()));
+        }
+        if room.bytes == 0 {
+            return Err(Refusal::DISK_FULL);
+        }
+        let charged = self.figures.usage.lock().charge(user.name(), bytes, budget, now);
+        if let Err(over) = charged {
+            if over.is_first {
+                tracing::warn!(
+                    "refusing messages of the user {:?}: {}; see --app-limit bytes=NUMBER",
+                    user.name(),
+                    rule()
+                );
+            }
+            let hours = over.renews_in.as_secs().div_ceil(3_600);
+            return Err(Refusal::too_fast(
+                Cause::Bytes,
+                &format!("{}; the next day begins within {hours} h", rule()),
+            ));
+        }
+        let admitted = self.headroom.lock().admit_message(room, bytes, is_new_topic, now);
+        admitted.inspect_err(|_| self.figures.usage.lock().refund(user.name(), bytes))
+    }
+
+    async fn publish(
+        &self,
+        user: &User,
+        publish: &Publish,
+        bytes: u64,
+        is_new_topic: bool,
+    ) -> Result<Published, Refusal> {
+        self.reserve(user, bytes, is_new_topic)?;
+        let result = Box::pin(self.client.send(publish)).await;
+        let is_denied = matches!(&result, Err(PublishError::Rejected(reason)) if denial::is_any(reason));
+        if is_denied || result.is_ok() {
+            self.failures.lock().denied_send = is_denied.then(Instant::now);
+        }
+        // A duplicate, or a message for a full topic, is found out only after the log has stored it. So it counts, too.
+        if is_denied
+            || matches!(
+                result,
+                Err(PublishError::Unavailable(_) | PublishError::TooLarge { .. })
+            )
+        {
+            self.figures.usage.lock().refund(user.name(), bytes);
+        } else {
+            self.figures.stored_bytes.fetch_add(bytes, Relaxed);
+        }
+        result.map_err(|error| match error {
+            PublishError::IdConflict { .. } => Refusal::bad_request("this `id` was used for another message"),
+            PublishError::TooLarge { max_bytes } => too_large(max_bytes),
+            PublishError::TooManyTopics { .. } => self.log_and_refuse(&error, Refusal::TOO_MANY_TOPICS),
+            PublishError::Unknown(_) | PublishError::IdExpired { .. } => {
+                self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN)
+            }
+            PublishError::Unavailable(_) => self.log_and_refuse(&error, Refusal::UNAVAILABLE),
+            _ if error.refusal() == Some(wiber_client::Refusal::TopicFull) => {
+                Refusal::over_limit(Cause::Size, "the channel is full")
+            }
+            PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => self.rejection_refusal(&error),
+        })
     }
 }
 

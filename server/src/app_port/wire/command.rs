@@ -79,6 +79,9 @@ pub(crate) struct Connect {
     /// The client's saved position in each channel that its token names in the field `channels`.
     #[prost(btree_map = "string, message", tag = 3)]
     pub subs: BTreeMap<String, Subscribe>,
+    /// The SDK's language, unless the application has chosen a name.
+    #[prost(string, tag = 4)]
+    pub name: String,
 }
 
 #[derive(PartialEq, Message, Deserialize)]

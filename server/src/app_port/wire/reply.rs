@@ -88,7 +88,7 @@ pub(crate) enum PushEvent {
     #[prost(message, tag = 7)]
     Unsubscribe(Unsubscribed),
     #[prost(message, tag = 9)]
-    Subscribe(Repositioned),
+    Subscribe(SubscribedByClaim),
 }
 
 #[derive(PartialEq, Message, Serialize)]
@@ -145,10 +145,9 @@ pub(crate) struct Subscribed {
     pub was_recovering: bool,
 }
 
-/// Tells the client its new position in a channel. Used for the subscriptions that come from the `channels` claim of
-/// the client's token.
+/// Tells the client of a subscription that the `channels` claim of a refreshed token has added.
 #[derive(PartialEq, Message, Serialize)]
-pub(crate) struct Repositioned {
+pub(crate) struct SubscribedByClaim {
     #[prost(bool, tag = 1)]
     pub recoverable: bool,
     #[prost(string, tag = 4)]
@@ -157,6 +156,21 @@ pub(crate) struct Repositioned {
     pub offset: u64,
     #[prost(bool, tag = 6)]
     pub positioned: bool,
+    #[prost(bytes = "vec", tag = 7)]
+    #[serde(serialize_with = "raw_json", skip_serializing_if = "Vec::is_empty")]
+    pub data: Vec<u8>,
+}
+
+impl From<Subscribed> for SubscribedByClaim {
+    fn from(answer: Subscribed) -> Self {
+        Self {
+            recoverable: answer.recoverable,
+            epoch: answer.epoch,
+            offset: answer.offset,
+            positioned: answer.positioned,
+            data: answer.data,
+        }
+    }
 }
 
 #[derive(PartialEq, Message, Serialize)]

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use axum::{Json, extract::State};
 use tokio::time::{Instant, timeout};
 use wiber_api::{
-    attention::{Attention, AttentionItem, JobIds, outage_reason},
+    attention::{Attention, AttentionItem, JobIds, outage_reason, user_outage_items},
     bidi::isolate_bidi,
     node_state::ClusterSummary,
     view::{NodeView, is_unstarted},
@@ -190,8 +190,18 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         reports.gateway.cluster.view().nodes,
         reports.gateway.notices.warnings(),
     );
-    let outage =
-        outage_reason(&ClusterSummary::of_nodes(&nodes).verdict).map(|text| AttentionItem::new(text, "/"));
+    let verdict = ClusterSummary::of_nodes(&nodes).verdict;
+    let outage = outage_reason(&verdict).map(|text| AttentionItem::new(text, "/"));
+    let own_outages = reports
+        .gateway
+        .app_figures
+        .as_ref()
+        .map(|figures| figures.health.lock().outages.clone());
+    let statuses = nodes
+        .iter()
+        .filter(|node| node.live)
+        .filter_map(|node| node.status.as_ref());
+    let of_users = user_outage_items(&verdict, statuses, &own_outages.unwrap_or_default());
     let is_sample_solved = reports.gateway.sample.is_solved();
     let mut attention = Attention {
         is_sample_solved,
@@ -211,7 +221,12 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         .map(|warning| AttentionItem::new(warning.split(';').next().unwrap_or(warning), "/"));
     attention.items.splice(
         ..0,
-        outage.into_iter().chain(full).chain(of_gateway).chain(of_nodes),
+        outage
+            .into_iter()
+            .chain(full)
+            .chain(of_users)
+            .chain(of_gateway)
+            .chain(of_nodes),
     );
     // Report each disk only once, identified by host and size, because nodes on one machine usually share a disk.
     let full = nodes.iter().filter(|node| node.live).filter_map(|node| {

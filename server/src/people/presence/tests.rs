@@ -83,3 +83,22 @@ fn typing_arrives_once_and_a_crowd_beyond_the_queue_arrives_by_a_listing() {
         (4_100, 0)
     );
 }
+
+#[test]
+fn a_new_info_reaches_other_gateways_without_a_second_join() {
+    let (mut all, now) = ([1, 2].map(Presence::new), Instant::now());
+    exchange(&mut all, now, || 1);
+    let number = all[0].join("room", &socket_identity(0));
+    let changed = Arc::new(SocketIdentity {
+        info: None,
+        ..(*socket_identity(0)).clone()
+    });
+    all[0].update(number, &changed);
+    exchange(&mut all, now, || 1);
+    for gateway in &mut all {
+        assert_eq!(
+            (gateway.present_in("room"), gateway.take_notices().len()),
+            (vec![changed.clone()], 1)
+        );
+    }
+}

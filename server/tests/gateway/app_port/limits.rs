@@ -1,6 +1,7 @@
 //! The limits of one user, and of all users together.
 
 use serde_json::json;
+use wiber_protocol::gateway::UserOutage;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::rig::{CONVERSATION_TOPIC, PATH, Rig, User, token};
@@ -73,6 +74,8 @@ fn all_users_together_leave_topics_and_connections_to_the_backend() {
     users[0].send("dm:shop:u0", "2", "hi").unwrap();
     rig.publish("orders", "hi");
     Socket::open(rig.home.port, "/live/records/orders");
+    rig.await_outage(UserOutage::Topics, true);
+    rig.await_outage(UserOutage::Connections, true);
 }
 
 #[test]
@@ -85,4 +88,26 @@ fn strangers_give_way_to_users_and_a_silent_user_is_closed() {
     let mut ada = rig.user("ada", &json!({}));
     assert_eq!(ada.socket.text(), "{}");
     assert_eq!(ada.socket.close_code(), 3012);
+}
+
+#[test]
+fn a_days_bytes_count_repeats_outlast_a_socket_and_show_who_stores_most() {
+    let rig = Rig::new(&["--app-limit", "bytes=10000"]);
+    let send = |name, bytes| {
+        rig.user(name, &json!({}))
+            .send(CONVERSATION_TOPIC, "1", "x".repeat(bytes))
+            .err()
+    };
+    assert_eq!(
+        [4_000, 4_000, 4_000, 10_000].map(|bytes| send("bob", bytes)),
+        [None, None, Some(111), Some(106)]
+    );
+    assert_eq!(send("ada", 4_000), None);
+    let most = rig.backend_request("GET", "/api/clients", "")["app_users"]["storing_most"].take();
+    assert_eq!(
+        json!([most[0]["user"], most[0]["refused"], most[1]["user"]]),
+        json!(["bob", 1, "ada"])
+    );
+    assert_eq!((rig.refusals("bytes"), rig.logged("the user \"bob\"")), (2, 1));
+    assert!(!rig.home.get("/api/metrics").text().contains("bob"));
 }

@@ -194,3 +194,26 @@ fn presence_and_typing_reach_the_others_and_store_nothing() {
         404
     );
 }
+
+#[test]
+fn a_scalar_that_is_marked_as_text_arrives_as_that_text() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({"channels": ["room"]}));
+    for (kind, body, expected) in [
+        (
+            "text/plain",
+            "9400111899223197428490",
+            json!("9400111899223197428490"),
+        ),
+        ("Text/Plain; charset=utf-8", " true", json!(" true")),
+        ("text/plain", r#""Hi""#, json!(r#""Hi""#)),
+        ("text/plain", " [1]", json!([1])),
+        ("application/json", "42", json!(42)),
+    ] {
+        let headers = [("wiber-header-content-type", kind)];
+        let answer =
+            crate::http::send_request(rig.home.port, "POST", "/api/topics/room/records", &headers, body);
+        assert_eq!(answer.status, 200);
+        assert_eq!(ada.next_push()["pub"]["data"], expected);
+    }
+}

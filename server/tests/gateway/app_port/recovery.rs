@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::rig::{CONVERSATION_TOPIC, Rig, User, token};
+use super::rig::{CONVERSATION_TOPIC, Rig, User, caps, token};
 use crate::home::TestGateway;
 
 /// Subscribes on a new socket. Returns `recovered`, `offset` and `end` of the answer.
@@ -58,21 +58,12 @@ fn a_recovery_answers_with_the_clients_offset_and_admits_each_loss() {
 }
 
 #[test]
-fn the_first_record_of_a_channel_comes_after_its_epoch() {
+fn the_epoch_of_an_empty_channel_holds_for_its_first_topic() {
     let rig = Rig::new(&[]);
     let claim = json!({"channels": [CONVERSATION_TOPIC]});
-    let (mut ada, mut bob) = (rig.user("ada", &json!({})), rig.user("bob", &claim));
+    let (mut ada, bob) = (rig.user("ada", &json!({})), rig.user("bob", &claim));
     let empty = ada.subscribe(CONVERSATION_TOPIC).unwrap()["epoch"].take();
     rig.publish(CONVERSATION_TOPIC, "first");
-    assert_eq!(ada.next_push()["unsubscribe"]["code"], 2500);
-    let again = ada
-        .ask(
-            "subscribe",
-            &json!({"channel": CONVERSATION_TOPIC, "recover": true, "epoch": empty}),
-        )
-        .unwrap();
-    assert_eq!(again["recovered"], true);
-    assert_eq!(bob.next_push()["subscribe"]["epoch"], again["epoch"]);
     assert_eq!(
         [ada, bob].map(|mut user| user.next_push()["pub"]["data"].take()),
         ["first"; 2]
@@ -80,7 +71,7 @@ fn the_first_record_of_a_channel_comes_after_its_epoch() {
     rig.publish(CONVERSATION_TOPIC, "second");
     let (mut bob, subs) = (
         rig.unauthenticated_socket(),
-        json!({"recover": true, "offset": 1, "epoch": again["epoch"]}),
+        json!({"recover": true, "offset": 1, "epoch": empty}),
     );
     let connected = bob
         .ask(
@@ -90,6 +81,66 @@ fn the_first_record_of_a_channel_comes_after_its_epoch() {
         .unwrap();
     assert_eq!(connected["subs"].as_object().unwrap().len(), 1);
     assert_eq!(bob.next_push()["pub"]["data"], "second");
+    let page = bob.call(
+        "history",
+        &json!({"channel": CONVERSATION_TOPIC, "before": 2, "epoch": empty}),
+    );
+    assert_eq!(page.unwrap()["publications"][0]["data"], "first");
+    let of_other_cluster = json!(format!("0{}", empty.as_str().unwrap()));
+    assert_eq!(recover(&rig, 1, &of_other_cluster).0, json!([false, 2, 2]));
+    rig.backend_request("DELETE", &format!("/api/topics/{CONVERSATION_TOPIC}"), "");
+    rig.publish(CONVERSATION_TOPIC, "of a later topic");
+    assert_eq!(recover(&rig, 2, &empty).0, json!([false, 3, 3]));
+}
+
+#[test]
+fn the_epoch_of_an_empty_channel_does_not_hold_after_a_forgotten_topic() {
+    let home = TestGateway::without_gateway(1);
+    home.cluster.append_config("limits:\n  max_topics: 4\n");
+    let rig = Rig::from_home(home, 4_096, &[]);
+    let empty = rig.user("ada", &json!({})).subscribe(CONVERSATION_TOPIC).unwrap()["epoch"].take();
+    for topic in [CONVERSATION_TOPIC, "t", "u", "v", "w", "x", "y"] {
+        rig.publish(topic, "old");
+        rig.backend_request("DELETE", &format!("/api/topics/{topic}"), "");
+    }
+    rig.publish(CONVERSATION_TOPIC, "new");
+    assert_eq!(recover(&rig, 1, &empty).0, json!([false, 1, 1]));
+}
+
+#[test]
+fn recovery_without_the_right_to_history_is_closed_by_the_flag_and_otherwise_warns() {
+    const FLAG: &str = "--app-recovery-needs-history";
+    for flags in [&[][..], &[FLAG]] {
+        let rig = Rig::new(flags);
+        rig.publish("room", "earlier");
+        let mut asked = json!({"channel": "room", "recover": true});
+        let mut newcomer = rig.user("ada", &caps(&["room"], &["sub"]));
+        let answer = newcomer.ask("subscribe", &asked).unwrap();
+        assert_eq!(answer["recovered"], flags.is_empty());
+        let connect = json!({"token": token("ada", &json!({"channels": ["room"]})), "subs": {"room": asked}});
+        let connected = rig.unauthenticated_socket().ask("connect", &connect).unwrap();
+        assert_eq!(connected["subs"]["room"]["recovered"], flags.is_empty());
+        asked["epoch"] = answer["epoch"].clone();
+        for (offset, allow) in [(0, &["sub", "hst"][..]), (1, &["sub"])] {
+            asked["offset"] = offset.into();
+            assert_eq!(
+                rig.user("bob", &caps(&["room"], allow))
+                    .ask("subscribe", &asked)
+                    .unwrap()["recovered"],
+                true
+            );
+        }
+        rig.publish("room", "later");
+        assert_eq!(
+            newcomer.next_push()["pub"]["data"],
+            if flags.is_empty() { "earlier" } else { "later" }
+        );
+        assert!(if flags.is_empty() {
+            rig.logged(FLAG) == 1
+        } else {
+            !rig.home.log().contains(FLAG)
+        });
+    }
 }
 
 #[test]
@@ -115,6 +166,11 @@ fn a_deletion_that_overtakes_a_slow_reader_ends_its_subscription() {
         let push = ada.next_push();
         if push["unsubscribe"]["code"] == 2500 {
             assert_eq!(recover(&rig, offset, &epoch).0, json!([false, 12, 12]));
+            assert_eq!(
+                ada.socket.close_code(),
+                3010,
+                "a client that does not subscribe again must reconnect"
+            );
             return;
         }
         assert_eq!(push["pub"]["offset"], offset + 1);
@@ -140,4 +196,7 @@ fn without_a_majority_nothing_is_final_and_no_loss_is_reported() {
         crate::http::send_request(rig.port, "GET", "/healthz", &[], "").status,
         503
     );
+    wiber_testkit::wait_for("the gauge", wiber_testkit::TIMEOUT, || {
+        (rig.metric(r#"app_refusing_all{cause="unavailable"}"#) == 1).then_some(())
+    });
 }

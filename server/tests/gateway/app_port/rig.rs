@@ -131,6 +131,31 @@ impl Rig {
             .unwrap()
     }
 
+    /// Waits until the gateway has logged `text`, and returns how often it has.
+    pub(super) fn logged(&self, text: &str) -> usize {
+        wait_for(text, TIMEOUT, || {
+            Some(self.home.log().matches(text).count()).filter(|count| *count > 0)
+        })
+    }
+
+    /// Waits until the metrics, the page and `wiber status` all say why users are refused, or until none does.
+    pub(super) fn await_outage(&self, outage: wiber_protocol::gateway::UserOutage, is_shown: bool) {
+        wait_for(outage.warning(), TIMEOUT, || {
+            let gauge = self.metric(&format!("app_refusing_all{{cause=\"{}\"}}", outage.word()));
+            let wiber = std::path::Path::new(env!("CARGO_BIN_EXE_wiber-gateway")).with_file_name("wiber");
+            let status = std::process::Command::new(wiber)
+                .args(["status", "--config"])
+                .arg(self.home.cluster.config())
+                .output();
+            let texts = [
+                self.home.get("/api/attention").text().to_owned(),
+                String::from_utf8(status.unwrap().stdout).unwrap(),
+            ];
+            let shown = texts.map(|text| text.contains(outage.warning()));
+            (gauge == u64::from(is_shown) && shown == [is_shown; 2]).then_some(())
+        });
+    }
+
     pub(super) fn refusals(&self, cause: &str) -> u64 {
         self.metric(&format!("app_refusals_total{{cause=\"{cause}\"}}"))
     }

@@ -1,4 +1,4 @@
-//! Tests that the gateway enforces the two tables of rights in `docs/app-port.md`.
+//! Tests that the gateway enforces the tables of rights in `docs/app-port.md`.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ const DOCUMENT: &str = include_str!("../../../../docs/app-port.md");
 const NO_LIMIT_OPTIONS: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
 
 /// Finds the table whose first column is titled `name`. Returns its header and its rows.
-fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
+pub(super) fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
     let lines = DOCUMENT
         .lines()
         .skip_while(|line| !line.starts_with(&format!("| {name} |")));
@@ -55,6 +55,12 @@ fn command(request: &str, channel: &str) -> (String, Value) {
         "call send" => json!({"channel": channel, "id": "m", "data": 1}),
         "call read" => json!({"channel": channel, "offset": 1}),
         "call conversations" => json!({}),
+        "recovery" => {
+            return (
+                "subscribe".to_owned(),
+                json!({"channel": channel, "recover": true}),
+            );
+        }
         "publish" => json!({"channel": channel, "data": 1}),
         _ => json!({"channel": channel}),
     };
@@ -66,7 +72,11 @@ fn command(request: &str, channel: &str) -> (String, Value) {
 
 fn is_permitted(user: &mut User, request: &str, channel: &str) -> bool {
     let (name, arguments) = command(request, channel);
+    if request == "recovery" {
+        user.ask("unsubscribe", &arguments).unwrap();
+    }
     match user.ask(&name, &arguments) {
+        Ok(answer) if request == "recovery" => answer["recovered"] == true,
         Ok(page) if request == "call conversations" => page["data"]["conversations"]
             .as_array()
             .unwrap()
@@ -135,7 +145,7 @@ fn every_request_on_every_kind_of_channel_follows_the_table() {
 #[test]
 fn each_request_needs_exactly_its_right() {
     let (rig, (_, mut rows)) = (rig_with_topics(), table("request"));
-    rows.retain(|row| !row[1].is_empty());
+    rows.retain(|row| ALL_RIGHTS.contains(&&*row[1]));
     for right in ALL_RIGHTS {
         let mut more = caps(&[CONVERSATION_TOPIC], &[right]);
         more["conversations"] = false.into();
@@ -192,6 +202,12 @@ fn bad_token(kind: &str, is_for_channel: bool) -> String {
     changes["channel"] = channel.into();
     match kind {
         "expired" => changes["exp"] = (now_s() - 1).into(),
+        "past its expire_at" => changes["expire_at"] = (now_s() - 1).into(),
+        "not valid yet" => changes["iat"] = (now_s() + 600).into(),
+        "with more channels than the [limit](#limits)" => {
+            changes["channels"] = (0..501).map(|n| format!("r{n}")).collect()
+        }
+        "for another client" => changes["client"] = "other".into(),
         "from before a removal" => changes["iat"] = (now_s() - 3_600).into(),
         "unsigned" => return jwt("none", &claims("ada", &changes), |_| []),
         "signed with another key" => return signed_with("another", &claims("ada", &changes)),
@@ -296,4 +312,37 @@ fn a_topic_that_becomes_a_queue_is_closed() {
     rig.backend_request("PUT", "/api/queues/room", "{}");
     assert_eq!(ada.next_push()["unsubscribe"]["code"], 2000);
     assert!(!is_permitted(&mut ada, "publish", "room"));
+}
+
+#[test]
+fn only_a_literal_cap_without_rights_closes_an_own_conversation() {
+    let (rig, (_, mut rows)) = (rig_with_topics(), table("request"));
+    rows.retain(|row| !row[1].is_empty());
+    let wildcard = |allow: &[&str]| caps(&["dm:*"], allow)["caps"][0].take();
+    let literal = |name: &str, allow: &[&str]| json!({"channels": [name], "allow": allow});
+    for (caps, is_open) in [
+        (json!([wildcard(&[])]), true),
+        (json!([literal(CONVERSATION_TOPIC, &["sub"])]), true),
+        (json!([literal(CONVERSATION_TOPIC, &[])]), false),
+        (json!([literal("dm:bob:ada", &[])]), false),
+        (
+            json!([wildcard(&ALL_RIGHTS), literal(CONVERSATION_TOPIC, &[])]),
+            false,
+        ),
+    ] {
+        let mut ada = rig.user("ada", &json!({"caps": caps}));
+        for row in &rows {
+            assert_eq!(
+                is_permitted(&mut ada, &row[0], CONVERSATION_TOPIC),
+                is_open,
+                "{} with {caps}",
+                row[0]
+            );
+        }
+        assert!(
+            !is_permitted(&mut ada, "publish", "dm:bob:ada")
+                && is_permitted(&mut ada, "publish", "dm:ada:eve")
+        );
+    }
+    assert_eq!(rig.logged("takes no right away"), 1);
 }

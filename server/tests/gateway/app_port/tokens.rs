@@ -70,7 +70,8 @@ fn a_claim_that_cannot_be_honoured_makes_the_token_invalid() {
         ("sub", json!("")),
         ("sub", json!(42)),
         ("exp", json!(now_s() * 1_000)),
-        ("nbf", json!(now_s() + 3_600)),
+        ("nbf", json!(now_s() + 7_200)),
+        ("expire_at", json!(now_s() * 1_000)),
         ("iat", json!(now_s() * 1_000)),
         ("conversations", json!("false")),
         ("info", json!("i".repeat(1_024))),
@@ -170,6 +171,19 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
     large.send_frame_header(100_000);
     assert_eq!(large.close_code(), 1009);
     assert_eq!(rig.refusals("bad_request"), 8);
+    for (frame, code) in [
+        (&b"\x81\x01x"[..], 1002),
+        (b"\x8b\x80\0\0\0\0", 1002),
+        (b"\x88\x81\0\0\0\0\x03", 1002),
+        (b"\x81\x81\0\0\0\0\xff", 1007),
+        (b"\x88\x83\0\0\0\0\x03\xe8\xff", 1007),
+    ] {
+        for (port, path) in [(rig.port, PATH), (rig.home.port, "/live/records/room")] {
+            let (_, mut socket) = upgrade(port, path, &[]);
+            socket.stream.write_all(frame).unwrap();
+            assert_eq!(socket.close_code(), code, "{frame:?} at {path}");
+        }
+    }
     for (path, status) in [
         ("/healthz", 200),
         (PATH, 400),

@@ -1,0 +1,135 @@
+//! Tests that each claim is honoured at a connect and at a refresh, or that the operator is told of it.
+
+use serde_json::json;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::{
+    rig::{CONVERSATION_TOPIC, Rig, now_s, token},
+    rights::table,
+};
+
+#[test]
+fn the_log_names_each_ignored_claim_of_the_table_once() {
+    let (rig, (_, rows)) = (Rig::new(&[]), table("claim"));
+    let mut ignored = std::collections::BTreeSet::new();
+    for (column, command, channel) in [(1, "refresh", None), (2, "subscribe", Some("room"))].repeat(2) {
+        let mut claims = json!({"channel": channel});
+        for claim in rows
+            .iter()
+            .filter(|row| row[column] == "ignored")
+            .flat_map(|row| row[0].split(", "))
+        {
+            claims[claim] = if claim == "conversations" {
+                json!(true)
+            } else {
+                json!([])
+            };
+            ignored.insert(claim);
+        }
+        rig.user("ada", &json!({}))
+            .ask(
+                command,
+                &json!({"channel": "room", "token": token("ada", &claims)}),
+            )
+            .unwrap();
+    }
+    for claim in &ignored {
+        assert_eq!(rig.logged(&format!("the claim `{claim}`")), 1);
+    }
+    assert_eq!(rig.logged("which Wiber ignores"), ignored.len());
+}
+
+#[test]
+fn expire_at_ends_a_socket_or_subscription_instead_of_exp() {
+    let rig = Rig::new(&[]);
+    // Retry, because on a slow machine the tokens can expire before they are used.
+    let [mut short, mut refreshed, mut endless] = wait_for("sockets with short tokens", TIMEOUT, || {
+        let (soon, mut all) = (now_s() + 3, [(); 3].map(|()| rig.unauthenticated_socket()));
+        let ending = token("ada", &json!({"expire_at": soon}));
+        all[0].connect(&ending).ok()?;
+        all[1].connect(&token("ada", &json!({}))).ok()?;
+        all[1].ask("refresh", &json!({"token": ending})).ok()?;
+        assert_eq!(
+            all[2]
+                .connect(&token("ada", &json!({"exp": soon, "expire_at": 0})))
+                .ok()?["expires"],
+            false
+        );
+        let paid = token("ada", &json!({"channel": "paid", "expire_at": soon}));
+        all[2]
+            .ask("subscribe", &json!({"channel": "paid", "token": paid}))
+            .ok()?;
+        Some(all)
+    });
+    assert_eq!(
+        [short.socket.close_code(), refreshed.socket.close_code()],
+        [3005; 2]
+    );
+    assert_eq!(endless.next_push()["unsubscribe"]["code"], 2501);
+    let late = json!({"channel": "paid", "token": token("ada", &json!({"channel": "paid"}))});
+    assert_eq!(endless.ask("sub_refresh", &late), Err(100));
+    endless.send(CONVERSATION_TOPIC, "1", "still here").unwrap();
+}
+
+#[test]
+fn a_refresh_replaces_channels_and_info() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user(
+        "ada",
+        &json!({"channels": [CONVERSATION_TOPIC, "dm:ada:eve"], "info": "old"}),
+    );
+    let new = token(
+        "ada",
+        &json!({"channels": [CONVERSATION_TOPIC, "room"], "info": "new"}),
+    );
+    let client = ada.ask("refresh", &json!({"token": new})).unwrap()["client"].take();
+    rig.publish("room", "hi");
+    for (channel, event) in [
+        ("dm:ada:eve", "unsubscribe"),
+        ("room", "subscribe"),
+        ("room", "pub"),
+    ] {
+        let push = ada.next_push();
+        assert!(push["channel"] == channel && push[event].is_object(), "{push}");
+    }
+    let present = ada
+        .ask("presence", &json!({"channel": CONVERSATION_TOPIC}))
+        .unwrap();
+    assert_eq!(present["presence"][client.as_str().unwrap()]["conn_info"], "new");
+    let bound = token("ada", &json!({"channel": "paid", "client": client}));
+    ada.ask("subscribe", &json!({"channel": "paid", "token": bound}))
+        .unwrap();
+}
+
+#[test]
+fn a_token_connects_with_more_channels_than_a_burst_of_reads() {
+    let rig = Rig::new(&["--app-limit", "reads=1"]);
+    let channels: Vec<_> = (0..20).map(|number| format!("room.{number}")).collect();
+    let connected = rig
+        .unauthenticated_socket()
+        .connect(&token("ada", &json!({"channels": channels})))
+        .unwrap();
+    assert_eq!(connected["subs"].as_object().unwrap().len(), 20);
+}
+
+#[test]
+fn the_sdks_for_go_and_dart_reconnect_where_they_would_hang() {
+    let rig = Rig::new(&[]);
+    let [mut go, mut dart] = ["go", "dart"].map(|name| {
+        let mut user = rig.unauthenticated_socket();
+        user.ask(
+            "connect",
+            &json!({"token": token("ada", &json!({})), "name": name}),
+        )
+        .unwrap();
+        user
+    });
+    let early = token("ada", &json!({"nbf": now_s() + 600}));
+    assert_eq!(go.ask("refresh", &json!({"token": early})), Err(3004));
+    wait_for("a subscription with a short token", TIMEOUT, || {
+        let short = token("ada", &json!({"channel": "paid", "exp": now_s() + 2}));
+        dart.ask("subscribe", &json!({"channel": "paid", "token": short}))
+            .ok()
+    });
+    assert_eq!(dart.socket.close_code(), 3010);
+}
