@@ -12,13 +12,12 @@ use clap::Args;
 use data_encoding::BASE64URL_NOPAD;
 use ring::hmac;
 use serde_json::{Map, Value};
+use wiber_net::secrets::key_file::KeyFile;
 
 use crate::{certs, dm::parse_person, exit::usage_error, exit_codes, nodes, output, when};
 
 /// The name of the token secret's file. `wiber up --app-port` creates this file in the data folder.
 const SECRET_FILE: &str = "app.secret";
-/// The minimum length of a secret. A gateway refuses a shorter one.
-const MIN_SECRET_BYTES: usize = 32;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
@@ -76,32 +75,21 @@ fn find_secret() -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Returns the first line that is not empty, not a comment and not part of a public key.
-fn first_secret(text: &str) -> Option<&str> {
-    let mut is_in_key = false;
-    text.lines().map(str::trim).find(|line| {
-        let is_boundary = line.starts_with("-----");
-        is_in_key ^= is_boundary;
-        !is_boundary && !is_in_key && !line.is_empty() && !line.starts_with('#')
-    })
-}
-
 pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
     let path = options
         .app_secret_file
         .clone()
         .map_or_else(find_secret, Ok)
         .map_err(usage_error)?;
-    let text = fs::read_to_string(&path)
-        .map_err(|error| usage_error(format!("cannot read {}: {error}", path.display())))?;
-    let secret = first_secret(&text)
-        .filter(|secret| secret.len() >= MIN_SECRET_BYTES)
-        .ok_or_else(|| {
-            usage_error(format!(
-                "{} needs a secret of at least {MIN_SECRET_BYTES} bytes; a public key cannot sign",
-                path.display()
-            ))
-        })?;
+    let bytes =
+        fs::read(&path).map_err(|error| usage_error(format!("cannot read {}: {error}", path.display())))?;
+    let file = KeyFile::parse(&bytes).map_err(|error| usage_error(format!("{}: {error}", path.display())))?;
+    let secret = file.secrets.first().ok_or_else(|| {
+        usage_error(format!(
+            "{} needs a secret of at least 32 bytes; a public key cannot sign",
+            path.display()
+        ))
+    })?;
     let (mut claims, now_s) = (
         options.claims.clone().unwrap_or_default(),
         chrono::Utc::now().timestamp(),
@@ -119,7 +107,7 @@ pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
         .map(|part| BASE64URL_NOPAD.encode(part.as_bytes()))
         .join(".");
     let signature = hmac::sign(
-        &hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
+        &hmac::Key::new(hmac::HMAC_SHA256, secret.text.as_bytes()),
         signed.as_bytes(),
     );
     output::print(&format!(
@@ -127,16 +115,4 @@ pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
         BASE64URL_NOPAD.encode(signature.as_ref())
     ))
     .map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_public_key_never_signs() {
-        let key = "-----BEGIN PUBLIC KEY-----\nabc\n-----END PUBLIC KEY-----\n";
-        assert_eq!(first_secret(key), None);
-        assert_eq!(first_secret(&format!("\n{key} new \r\nold")), Some("new"));
-    }
 }

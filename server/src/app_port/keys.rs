@@ -5,7 +5,7 @@
 
 mod signatures;
 
-use std::{fs, io, path::PathBuf, sync::Arc};
+use std::{cell::Cell, fs, io, path::PathBuf, sync::Arc};
 
 use jsonwebtoken::{DecodingKey, Validation, errors::ErrorKind};
 use parking_lot::RwLock;
@@ -14,19 +14,9 @@ use tokio_rustls::rustls::{
     pki_types::{SubjectPublicKeyInfoDer, alg_id, pem::PemObject as _},
     sign::public_key_to_spki,
 };
+use wiber_net::secrets::key_file::KeyFile;
 
 use super::refusal::Refusal;
-
-/// The minimum length of a secret (RFC 7518, section 3.2). Every user holds a token signed with the secret, and could
-/// use that token to guess a shorter secret by brute force.
-const MIN_SECRET_BYTES: usize = 32;
-/// The tolerance for the claim `nbf`, in case the signer's clock is ahead of the gateway's.
-const CLOCK_LEEWAY_S: u64 = 10;
-/// A line with one of these prefixes is a public key, and must not be used as an HMAC secret. The prefixes cover JSON
-/// web keys, SSH keys, and public keys in bare base64.
-const PUBLIC_KEY_PREFIXES: [&str; 8] = [
-    "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
-];
 
 /// The keys that are accepted for token signatures.
 pub(super) struct Keys {
@@ -35,32 +25,35 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file now, and reloads it whenever it changes.
+    /// Reads the file now, and reloads it whenever it changes. If a changed file is refused, the earlier keys stay.
     pub(super) fn load_and_watch(path: PathBuf, audience: Option<String>) -> io::Result<Self> {
         signatures::install_provider();
         let paths = vec![path.clone()];
-        let read = move || {
-            let text = fs::read_to_string(&path).map_err(|error| error.to_string());
-            text.and_then(|text| parse(&text))
-                .map_err(|error| format!("{}: {error}", path.display()))
+        let all = Arc::new(RwLock::new(Vec::new()));
+        let (shared, last_loaded) = (all.clone(), Cell::new(None::<Vec<u8>>));
+        let apply = move || -> Result<(), String> {
+            let (name, before) = (path.display(), last_loaded.take());
+            let bytes = fs::read(&path).map_err(|error| format!("{name}: {error}"))?;
+            // The watcher also calls this once for the unchanged file.
+            if before.as_ref() != Some(&bytes) {
+                let (keys, counts) = parse(&bytes).map_err(|error| format!("{name}: {error}"))?;
+                *shared.write() = keys;
+                tracing::info!("loaded {counts} for users' tokens from {name}");
+            }
+            last_loaded.set(Some(bytes));
+            Ok(())
         };
-        let all = Arc::new(RwLock::new(read().map_err(io::Error::other)?));
-        let shared = all.clone();
-        let apply = move || read().map(|new| *shared.write() = new);
+        apply().map_err(io::Error::other)?;
         wiber_net::files::watch_files(move || paths.clone(), apply, |text| tracing::warn!("{text}"))?;
         Ok(Self { all, audience })
     }
 
-    /// Checks the signature, `nbf` and `aud`, and returns the claims. The caller checks `exp`.
+    /// Checks the signature and `aud`, and returns the claims. The caller checks `exp` and `nbf`.
     pub(super) fn verify<T: DeserializeOwned>(&self, token: &str) -> Result<T, Refusal> {
         let header = jsonwebtoken::decode_header(token)
             .map_err(|_| Refusal::invalid_token("expected a signed JWT"))?;
         let mut validation = Validation::new(header.alg);
-        (
-            validation.validate_exp,
-            validation.validate_nbf,
-            validation.leeway,
-        ) = (false, true, CLOCK_LEEWAY_S);
+        (validation.validate_exp, validation.validate_nbf) = (false, false);
         validation.required_spec_claims.clear();
         if let Some(audience) = &self.audience {
             validation.set_audience(&[audience]);
@@ -73,7 +66,6 @@ impl Keys {
             };
             return Err(Refusal::invalid_token(match error.kind() {
                 ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm | ErrorKind::Base64(_) => continue,
-                ErrorKind::ImmatureSignature => "`nbf` is in the future",
                 ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_) => {
                     "`aud` differs from --app-audience"
                 }
@@ -84,39 +76,39 @@ impl Keys {
     }
 }
 
-/// Parses the key file. Error messages never quote a line, because the line could be a secret.
-fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
-    let mut keys = Vec::new();
-    let mut lines = (1..)
-        .zip(text.lines().map(str::trim))
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    while let Some((number, line)) = lines.next() {
-        let key = if line == "-----BEGIN PUBLIC KEY-----" {
-            let mut block = vec![line];
-            for (_, line) in lines.by_ref() {
-                block.push(line);
-                if line.starts_with("-----") {
-                    break;
-                }
-            }
-            public_key(&block.join("\n")).ok_or("begins no public key for RSA, P-256, P-384 or Ed25519")
-        } else if line.contains("-----") || PUBLIC_KEY_PREFIXES.iter().any(|start| line.starts_with(start)) {
-            Err("looks like a key: write a secret, or a key as `openssl pkey -pubout` prints it")
-        } else {
-            let secret = DecodingKey::from_secret(line.as_bytes())
-                .ok()
-                .filter(|_| line.len() >= MIN_SECRET_BYTES);
-            secret.ok_or("has fewer than 32 bytes: make a secret with `openssl rand -hex 32`")
-        };
-        keys.push(key.map_err(|fault| format!("line {number} {fault}"))?);
+/// Returns the keys of a file, and a text that says how many there are of each kind.
+fn parse(bytes: &[u8]) -> Result<(Vec<DecodingKey>, String), String> {
+    let file = KeyFile::parse(bytes).map_err(|error| error.to_string())?;
+    let (mut keys, mut kinds) = (Vec::new(), Vec::new());
+    for secret in &file.secrets {
+        for text in [&secret.text].into_iter().chain(&secret.padded) {
+            keys.push(DecodingKey::from_secret(text.as_bytes()).map_err(|error| error.to_string())?);
+        }
     }
-    if keys.is_empty() {
-        return Err("the file is empty: make a secret with `openssl rand -hex 32`".to_owned());
+    for block in &file.public_keys {
+        let (kind, key) = public_key(&block.pem).ok_or_else(|| {
+            format!(
+                "line {} begins no public key for RSA, P-256, P-384 or Ed25519",
+                block.line
+            )
+        })?;
+        keys.push(key);
+        kinds.push(kind);
     }
-    Ok(keys)
+    let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
+    let mut counts = [
+        count(file.secrets.len(), "secret"),
+        count(kinds.len(), "public key"),
+    ]
+    .join(" and ");
+    if !kinds.is_empty() {
+        counts = format!("{counts} ({})", kinds.join(", "));
+    }
+    Ok((keys, counts))
 }
 
-fn public_key(pem: &str) -> Option<DecodingKey> {
+/// Returns the name of the key's kind, and the key.
+fn public_key(pem: &str) -> Option<(&'static str, DecodingKey)> {
     let info = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
     // Get the raw key without parsing `info`. The key is at the end of `info`, so try each suffix until one encodes
     // back to `info`. This works because a key has only one encoding.
@@ -124,10 +116,10 @@ fn public_key(pem: &str) -> Option<DecodingKey> {
         let mut ends = (0..info.len()).map(|start| &info[start..]);
         ends.find(|key| public_key_to_spki(&algorithm, key) == info)
     };
-    (key_for(alg_id::RSA_ENCRYPTION).map(DecodingKey::from_rsa_der))
-        .or_else(|| key_for(alg_id::ECDSA_P256).map(DecodingKey::from_ec_der))
-        .or_else(|| key_for(alg_id::ECDSA_P384).map(DecodingKey::from_ec_der))
-        .or_else(|| key_for(alg_id::ED25519).map(DecodingKey::from_ed_der))
+    (key_for(alg_id::RSA_ENCRYPTION).map(|key| ("RSA", DecodingKey::from_rsa_der(key))))
+        .or_else(|| key_for(alg_id::ECDSA_P256).map(|key| ("P-256", DecodingKey::from_ec_der(key))))
+        .or_else(|| key_for(alg_id::ECDSA_P384).map(|key| ("P-384", DecodingKey::from_ec_der(key))))
+        .or_else(|| key_for(alg_id::ED25519).map(|key| ("Ed25519", DecodingKey::from_ed_der(key))))
 }
 
 #[cfg(test)]
@@ -144,7 +136,7 @@ mod tests {
             let pair = rcgen::KeyPair::generate_for(algorithm).unwrap();
             let pem = pair.public_key_pem();
             assert_eq!(
-                parse(&pem).unwrap()[0].try_get_as_bytes().unwrap(),
+                parse(pem.as_bytes()).unwrap().0[0].try_get_as_bytes().unwrap(),
                 pair.public_key_raw()
             );
             let lines: Vec<_> = pem.lines().collect();
@@ -156,22 +148,8 @@ mod tests {
                 lines.join("\\n"),
                 pair.serialize_pem(),
             ] {
-                assert!(!parse(&text).unwrap_err().contains(lines[1]));
+                assert!(!parse(text.as_bytes()).unwrap_err().contains(lines[1]));
             }
-        }
-    }
-
-    #[test]
-    fn comments_are_skipped_and_short_secrets_and_empty_files_are_refused() {
-        let secret = "s".repeat(32);
-        assert_eq!(
-            parse(&format!("{secret}\r\n# {secret}\n\n {secret}2"))
-                .unwrap()
-                .len(),
-            2
-        );
-        for text in ["\n", &secret[1..], &format!("# {secret}")] {
-            assert!(parse(text).is_err(), "{text}");
         }
     }
 }

@@ -1,5 +1,5 @@
 //! TCP and HTTP code that the node, the gateway and the commands share. It opens a node's ports, accepts connections,
-//! serves HTTP on them, sends requests to a node's admin port, and raises the limit of open files.
+//! serves HTTP on them, sends requests to a node's admin port, reads secrets, and raises the limit of open files.
 
 pub mod accept;
 pub mod admin;
@@ -15,6 +15,7 @@ pub mod pending;
 pub mod ports;
 pub mod probes;
 mod refusal;
+pub mod secrets;
 pub mod signals;
 pub mod vanished;
 

@@ -4,7 +4,7 @@
 //! connector at the start, and all its connections to nodes use it.
 
 use std::{
-    env, fs, io,
+    env, io,
     path::{Path, PathBuf},
     sync::OnceLock,
     time::SystemTime,
@@ -13,7 +13,7 @@ use std::{
 use wiber_protocol::config::{TlsDir, TlsEntry};
 use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
-use crate::files;
+use crate::{files, secrets};
 
 /// The environment variable with the password. There is no command-line option for the password, because other users can
 /// read a command line.
@@ -134,7 +134,7 @@ impl Login {
 
     fn credentials(&self, dir: Option<&TlsDir>) -> Result<Option<Credentials>, LoginError> {
         let read =
-            |path: PathBuf| fs::read_to_string(&path).map_err(|error| LoginError::Password { path, error });
+            |path: PathBuf| secrets::read_text(&path).map_err(|error| LoginError::Password { path, error });
         let password = self
             .password_file()
             .map(read)
