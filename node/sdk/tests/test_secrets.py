@@ -96,6 +96,15 @@ def test_a_password_in_the_name_of_the_user_is_not_shown() -> None:
     assert all("needs a password" in text for text in outputs("a:1", 0, f"shop:{SECRET}"))
 
 
+def test_a_password_file_may_be_in_utf_16(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "password").write_text("from-the-file\r\n", "utf-16")
+    monkeypatch.setenv("WIBER_PASSWORD_FILE", str(tmp_path / "password"))
+    seen: list[bytes] = []
+    texts = outputs(f"127.0.0.1:{echo('127.0.0.1', seen)}", 0)
+    assert all("is this the client port" in text for text in texts), texts
+    assert {line for line in b"".join(seen).splitlines() if b"AUTH" in line} == {b"AUTH shop from-the-file"}
+
+
 def off_loopback(folder: Path) -> None:
     seen: list[bytes] = []
     for members in "", "n1=a:1":

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from .connection import Connection
 from .errors import Denied
+from .key_file import decode_text
 from .login import Secret
 from .message import word
 from .notices import warn_once
@@ -63,8 +64,7 @@ class Access:
 
 
 def _read(file: Path) -> str:
-    # Replace invalid bytes, because the error of a strict decoder would contain the password.
-    return file.read_text("utf-8-sig", "replace")
+    return decode_text(file.read_bytes()).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _read_again(file: Path | None, use: Callable[[str], None]) -> None:

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from urllib.parse import quote
 
 from .errors import Seconds, seconds
+from .key_file import signing_key
 
 _MAX_NAME_BYTES = 244
 _MAX_TOPIC_BYTES = 249
-_MIN_SECRET_BYTES = 32
 #: The control characters that are not white space.
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
 
@@ -23,13 +23,11 @@ def user_token(
 ) -> str:
     """Signs and returns a token that lets `user` connect to a gateway's `--app-port`.
 
-    `secret` is one line of the gateway's `--app-secret-file`. `claims` adds further claims to the token, such as
-    `caps` or `info`.
+    `secret` is a secret, or the content of the gateway's `--app-secret-file`, whose first secret signs. `claims` adds
+    further claims to the token, such as `caps` or `info`.
     """
     _check_name(user)
-    key = (secret.encode() if isinstance(secret, str) else secret).strip()
-    if len(key) < _MIN_SECRET_BYTES or b"\n" in key:
-        raise ValueError("the secret must be one line of the gateway's --app-secret-file, with at least 32 bytes")
+    key = signing_key(secret)
     if not 0 < seconds(ttl) < math.inf:
         raise ValueError("ttl must be positive and finite")
     now = int(time.time())

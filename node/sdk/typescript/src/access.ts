@@ -6,12 +6,15 @@
 import { fs, types } from "./builtins.js";
 import { Connection, type Credentials } from "./connection.js";
 import { Denied } from "./errors.js";
+import { decodeText } from "./key-file.js";
 import { line, word } from "./line.js";
 import { log } from "./log.js";
 
+const readText = (file: string) => decodeText(fs.readFileSync(file));
+
 function tlsOptions(tls: true | string | object): object {
   if (typeof tls === "string") return tlsOptions(fs.readFileSync(tls));
-  return types.isUint8Array(tls) ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
+  return types.isUint8Array(tls) ? { ca: decodeText(tls).trim() } : tls === true ? {} : tls;
 }
 
 function loginOf(user: string, password = ""): string {
@@ -25,7 +28,7 @@ function readAgain(file: string | undefined, use: (text: string) => void): void 
   try {
     // Reload only a regular file, because a pipe can be read only once. Ignore an empty file: another process could
     // still be writing it, and an empty CA would make TLS trust the system's CAs.
-    const text = file && fs.statSync(file, { throwIfNoEntry: false })?.isFile() && fs.readFileSync(file, "utf8").trim();
+    const text = file && fs.statSync(file, { throwIfNoEntry: false })?.isFile() && readText(file).trim();
     if (text) use(text);
   } catch (error) {
     log.warnOnce(`${file} cannot be used, so its earlier content stays: ${error}`);
@@ -47,7 +50,7 @@ export class Access {
     password: string | undefined,
   ) {
     const file = user && !password ? process.env.WIBER_PASSWORD_FILE : undefined;
-    const secret = password || (file ? fs.readFileSync(file, "utf8") : process.env.WIBER_PASSWORD);
+    const secret = password || (file ? readText(file) : process.env.WIBER_PASSWORD);
     this.#credentials = { login: user && loginOf(user, secret), tls: tls ? tlsOptions(tls) : undefined };
     this.#caFile = typeof tls === "string" ? tls : undefined;
     this.#passwordFile = file;

@@ -27,7 +27,7 @@ function real<Owner, Name extends keyof Owner & string>(owner: Owner, name: Name
   return (owner[name] as { clock?: Record<string, Owner[Name]> }).clock?.[`_${name}`] ?? owner[name];
 }
 
-export const { inspect, TextEncoder, types } = util;
+export const { inspect, TextDecoder, TextEncoder, types } = util;
 export const { performance } = perf;
 export const nextTick = real(process, "nextTick");
 export const [setTimeout, clearTimeout] = [real(timers, "setTimeout"), real(timers, "clearTimeout")];

@@ -2,8 +2,7 @@
 
 import { crypto } from "./builtins.js";
 import { checkPerson } from "./conversation.js";
-
-const MIN_SECRET_BYTES = 32;
+import { signingKey } from "./key-file.js";
 
 export interface UserTokenOptions {
   /** How long the token is valid. The default is one hour. */
@@ -13,17 +12,15 @@ export interface UserTokenOptions {
 }
 
 /**
- * Returns a signed token that lets `user` connect to a gateway's `--app-port`. `secret` must be one line of the
- * gateway's `--app-secret-file`.
+ * Returns a signed token that lets `user` connect to a gateway's `--app-port`. `secret` is a secret, or the
+ * content of the gateway's `--app-secret-file`, whose first secret signs.
  */
 export function userToken(user: string, secret: string | Uint8Array, options: UserTokenOptions = {}): string {
   checkPerson(user);
   const { ttlMs = 3_600_000, claims, ...others } = options;
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`userToken has no option ${unknown}; a claim goes into the option claims`);
-  const key = (typeof secret === "string" ? secret : new TextDecoder().decode(secret)).trim();
-  if (Buffer.byteLength(key) < MIN_SECRET_BYTES || key.includes("\n"))
-    throw new RangeError("the secret must be one line of the gateway's --app-secret-file, with at least 32 bytes");
+  const key = signingKey(secret);
   if (!Number.isFinite(ttlMs) || ttlMs <= 0) throw new RangeError("ttlMs must be positive and finite");
   const iat = Math.floor(Date.now() / 1_000);
   const parts = [
