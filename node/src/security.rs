@@ -206,6 +206,11 @@ impl Security {
             "{}: expected at least {MIN_TIME_KEY_BYTES} random bytes, the same on all nodes",
             time_key.display()
         );
+        ensure!(
+            !wiber_net::secrets::is_all_public(&secret),
+            "{} is blank or has only public text; make a key with `openssl rand -hex 32`, and copy it to all nodes",
+            time_key.display()
+        );
         // Trim the secret, because an editor may have added a line end.
         let time_key = blake3::derive_key("wiber time probes 1", secret.trim_ascii());
         let former_time_key = before.and_then(|before| {

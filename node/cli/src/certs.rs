@@ -89,7 +89,7 @@ fn make_password(dir: &TlsDir, user: &str, is_next: bool) -> anyhow::Result<()> 
         files::copy_owner_and_mode(&path, &current)?;
     }
     let password = files::read(&path)?;
-    let credentials = Credentials::new(user, &password).with_context(|| path.display().to_string())?;
+    let credentials = new_credentials(user, &password).with_context(|| path.display().to_string())?;
     let is_long = password.trim().len() >= 20 && !password.trim().contains(' ');
     let hash = if is_long {
         credentials.password_hash()
@@ -115,8 +115,17 @@ fn hash_chosen_password(user: &str, is_next: bool) -> anyhow::Result<()> {
         user,
         is_next,
         "",
-        &Credentials::new(user, &password)?.slow_password_hash(rand::random()),
+        &new_credentials(user, &password)?.slow_password_hash(rand::random()),
     )
+}
+
+/// Checks a password that is about to be hashed.
+fn new_credentials(user: &str, password: &str) -> anyhow::Result<Credentials> {
+    ensure!(
+        !wiber_net::secrets::is_public(password),
+        "this is public text, such as a comment, an address or a key; give only the password, or choose another one"
+    );
+    Ok(Credentials::new(user, password)?)
 }
 
 fn print_user(user: &str, is_next: bool, comment: &str, hash: &str) -> anyhow::Result<()> {

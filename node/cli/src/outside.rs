@@ -1,6 +1,6 @@
 //! Connections to servers that are not Wiber's: an object store, or a NATS server.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use tokio::{
@@ -38,8 +38,12 @@ fn strip_brackets(host: &str) -> &str {
 /// Creates a TLS connector that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names the files
 /// of a client certificate and its key.
 pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow::Result<TlsConnector> {
+    let read = |path: &Path| {
+        let text = fs::read(path).map(|bytes| wiber_net::secrets::decode_text(&bytes));
+        text.with_context(|| format!("cannot read {}", path.display()))
+    };
     let certificates = |path: &Path| {
-        let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let all = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
         all.with_context(|| format!("cannot read certificates from {}", path.display()))
     };
     let mut roots = RootCertStore::empty();
@@ -56,7 +60,7 @@ pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow
         .with_root_certificates(roots);
     let config = match identity {
         Some((certificate, key)) => {
-            let key = PrivateKeyDer::from_pem_file(key)
+            let key = PrivateKeyDer::from_pem_slice(read(key)?.as_bytes())
                 .with_context(|| format!("cannot read a private key from {}", key.display()))?;
             config.with_client_auth_cert(certificates(certificate)?, key)?
         }

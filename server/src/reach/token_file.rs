@@ -42,12 +42,13 @@ impl<'a> TokenFile<'a> {
             ErrorKind::NotFound => TokenError::Missing(self.path.clone()),
             _ => self.error(error),
         })?;
-        let token = String::from_utf8_lossy(bytes.trim_ascii());
+        let text = wiber_net::secrets::decode_text(&bytes);
+        let token = text.trim();
         let is_plain = |sign: char| sign.is_ascii_alphanumeric() || matches!(sign, '-' | '_');
         if !TOKEN_LENGTH_RANGE.contains(&token.len()) || !token.chars().all(is_plain) {
             return Err(TokenError::Invalid(self.path.clone()));
         }
-        Ok(token.into_owned())
+        Ok(token.to_owned())
     }
 
     pub(super) fn exists(&self) -> bool {

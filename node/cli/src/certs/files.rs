@@ -69,7 +69,7 @@ pub(crate) fn write_random(path: &Path) -> anyhow::Result<()> {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    wiber_net::secrets::read_text(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Copies the owner and the mode of the file `old` to its replacement `new`, so that the service can read the new file

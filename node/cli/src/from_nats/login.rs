@@ -1,6 +1,6 @@
 //! The addresses of a NATS server, and the ways to log in there: password, token, `NKey`, JWT and client certificate.
 
-use std::{env, fs, path::PathBuf};
+use std::{env, path::PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
 use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
@@ -44,7 +44,7 @@ impl Login {
             key: None,
         };
         if let Some(path) = &options.nats_creds {
-            let read = fs::read_to_string(path)
+            let read = wiber_net::secrets::read_text(path)
                 .map_err(Into::into)
                 .and_then(|text| login.read_credentials(&text));
             read.map_err(|error| usage_error(format_args!("cannot use {}: {error:#}", path.display())))?;
@@ -53,7 +53,7 @@ impl Login {
     }
 
     fn read_credentials(&mut self, text: &str) -> anyhow::Result<()> {
-        let words = || text.trim_start_matches('\u{feff}').split_whitespace();
+        let words = || text.split_whitespace();
         self.jwt = words().find(|word| word.starts_with("eyJ")).map(str::to_owned);
         let seed = words().find(|word| word.starts_with("SU") && word.len() == 58);
         let seed = BASE32_NOPAD.decode(

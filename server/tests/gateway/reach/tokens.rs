@@ -122,6 +122,23 @@ fn a_read_error_of_a_token_file_neither_drops_nor_replaces_the_token() {
 }
 
 #[test]
+fn a_token_file_may_begin_with_a_byte_order_mark() {
+    let (home, own) = (start_public_gateway("http://wiber.example"), "t".repeat(32));
+    fs::write(home.path("data/look.token"), format!("\u{feff}{own}\r\n")).unwrap();
+    let header = format!("Bearer {own}");
+    wait_for("the new token", TIMEOUT, || {
+        let answer = send_request(
+            home.port,
+            "GET",
+            "/api/cluster",
+            &[("authorization", &header)],
+            "",
+        );
+        (answer.status == 200).then_some(())
+    });
+}
+
+#[test]
 fn replacing_a_token_in_the_wrong_folder_is_an_error() {
     let text = start_error(&TestGateway::without_gateway(1), |command| {
         command.args(["--replace-token", "all"]);

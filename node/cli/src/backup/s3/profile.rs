@@ -1,6 +1,6 @@
 //! The settings that AWS's tools share: environment variables, and a profile in `~/.aws/config` and `~/.aws/credentials`.
 
-use std::{collections::BTreeMap, env, fs, io::ErrorKind, path::PathBuf};
+use std::{collections::BTreeMap, env, io::ErrorKind, path::PathBuf};
 
 use anyhow::Context as _;
 
@@ -76,7 +76,7 @@ fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
     let Some(path) = named.clone().or_else(|| Some(env::home_dir()?.join(in_home))) else {
         return Ok(String::new());
     };
-    match fs::read_to_string(&path) {
+    match wiber_net::secrets::read_text(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         // Treat an inaccessible default file as empty, because a system service may have no access to any home folder.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && named.is_none() && !path.exists() => {

@@ -157,3 +157,33 @@ fn a_running_cluster_turns_tls_on_node_by_node() {
     assert_eq!(cluster.ok("history t --user admin").lines().count(), 6);
     cluster.ok("members remove n3 --user ops");
 }
+
+#[test]
+fn public_text_is_neither_a_password_nor_a_time_key() {
+    let mut cluster = Cluster::configure(1);
+    cluster.append_config("tls: { dir: certs }\n");
+    cluster.ok("certs");
+    let comment = "\u{feff}# Paste the secret below this line\r\n";
+    fs::write(cluster.path("certs/user-shop.password"), comment).unwrap();
+    cluster.expect_failure("certs --user shop", 1, "public text");
+    for text in [
+        comment.to_owned(),
+        "\n".repeat(32),
+        cluster.text_of("certs/ca.pem"),
+    ] {
+        fs::write(cluster.path("certs/time.key"), text).unwrap();
+        cluster.start_node(0);
+        assert_eq!(cluster.wait_for_exit(0).code(), Some(2));
+        assert!(cluster.text_of("n1.stderr").contains("only public text"));
+    }
+}
+
+#[test]
+fn a_password_in_utf_16_has_the_same_hash() {
+    let (cluster, file) = (Cluster::configure(1), "certs/user-shop.password");
+    let entry = cluster.ok("certs --user shop");
+    let text = format!("\u{feff}{}", cluster.text_of(file));
+    let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(cluster.path(file), bytes).unwrap();
+    assert_eq!(cluster.ok("certs --user shop"), entry);
+}
