@@ -31,6 +31,7 @@ pub(crate) struct PortContext {
     /// The host on which the NATS ports listen.
     pub nats_host: String,
     pub nats: nats::Info,
+    pub metrics_without_conversations: bool,
 }
 
 /// Runs the node on its ports until `stop` is cancelled. Returns an error if the node cannot start or cannot continue,
@@ -46,6 +47,7 @@ pub(crate) async fn run(
         settings,
         nats_host,
         nats,
+        metrics_without_conversations,
     } = serving;
     let (access, host) = (settings.access.clone(), settings.own.listen_host().to_owned());
     let host_names = [
@@ -128,6 +130,7 @@ pub(crate) async fn run(
         host_names,
         broker.session(Rights::none()),
         admin::upkeep::routes(reloader).merge(client_ports::routes(clients, port)),
+        metrics_without_conversations,
         ended.clone(),
     ));
     let listener = Listener::from_socket(ports.time_lines, &host)?;

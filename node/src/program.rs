@@ -42,6 +42,9 @@ use crate::{
     security::{Access, TlsTransport},
 };
 
+const UNDONE_REMOVALS_WARNING: &str = "if log entries are lost, their removals of users are undone, and those users' tokens \
+    work again: repeat any recent `wiber users remove` and `wiber users erase` (docs/recovery.md#removed-users)";
+
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &'static str) -> ExitCode {
     let args = match cli::parse(commit) {
@@ -168,12 +171,16 @@ fn prepare(
     if let Some(aside) = aside {
         tracing::warn!(target: "node", "renamed the old data folder to {}; rejoining as a new member", aside.display());
     }
+    let old_cluster = identity.cluster_id;
     if args.force_new_cluster {
         let entry = args.give_up_entry;
         identity =
             new_cluster::force_new_cluster(identity, &spec, &config, &folder, entry, args.prepare, &mut rng)?;
     } else {
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
+    }
+    if identity.cluster_id != old_cluster || args.give_up_entry.is_some() {
+        tracing::warn!(target: "node", "{UNDONE_REMOVALS_WARNING}");
     }
     origin::check(folder.path(), &identity, &config)?;
     let own = ClockIdentity {
@@ -218,6 +225,7 @@ fn prepare(
         },
         ports,
         nats_host,
+        metrics_without_conversations: args.metrics_without_conversations,
     };
     Ok((start, serving, folder, console))
 }

@@ -1,6 +1,7 @@
 //! The command line: the list of commands, and error messages for wrong arguments.
 
 mod help;
+mod wildcards;
 mod words;
 
 use std::{ffi::OsString, process::ExitCode};
@@ -130,6 +131,7 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     }
     let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(report_usage_error)?;
     let parsed = (help::grouped(command).try_get_matches_from(&words))
+        .inspect(wildcards::warn_of_literal_wildcards)
         .and_then(|matches| Args::from_arg_matches(&matches));
     let parsed = parsed.or_else(|error| reparse_as_listing(words, &error).ok_or(error));
     parsed.map_err(|error| match error.kind() {

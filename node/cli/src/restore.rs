@@ -251,6 +251,8 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
         restored.cluster_id,
     );
     text += &gap_line(&gap);
+    text += "later removals of users are undone, so their tokens work again: when the nodes run, repeat any later \
+             `wiber users remove` and `wiber users erase` (docs/recovery.md#removed-users)\n";
     if may_be_elsewhere {
         writeln!(
             text,

@@ -86,6 +86,9 @@ struct GatewayArgs {
     /// The secrets that sign the users' tokens [default: app.secret in the data folder, which is made if it is missing]
     #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
     app_secret_file: Option<PathBuf>,
+    /// Let users recover a channel's past only if they have the right to its history
+    #[arg(long)]
+    app_recovery_needs_history: bool,
     /// The format of the logs: text or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<OsString>,
@@ -122,6 +125,9 @@ impl GatewayArgs {
             words.extend(value.iter().flat_map(|value| [option.into(), value.clone()]));
         }
         words.extend(self.allow_faults.then(|| "--allow-faults".into()));
+        if self.app_recovery_needs_history {
+            words.push("--app-recovery-needs-history".into());
+        }
         words.extend_from_slice(&self.more);
         Ok(words)
     }

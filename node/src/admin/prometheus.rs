@@ -5,6 +5,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use wiber_protocol::topic_op::CONVERSATION_PREFIX;
 use wiber_telemetry::metrics::{CONTENT_TYPE, Kind, render_process};
 
 use super::{Admin, login::MonitorAccess};
@@ -77,6 +78,11 @@ pub(super) async fn handle(
             u8::from(has_failed),
         );
         render_process(&mut page);
+        if admin.metrics_without_conversations {
+            // Filter the finished text, so that the option covers every metric and label.
+            let lines = page.text.split_inclusive('\n');
+            return lines.filter(|line| !names_conversation(line)).collect();
+        }
         page.text
     });
     match rendered.await {
@@ -87,4 +93,10 @@ pub(super) async fn handle(
         )
             .into_response(),
     }
+}
+
+/// Whether a line contains a conversation's name, also within a name such as `dead.dm:ada:bob.push`.
+fn names_conversation(line: &str) -> bool {
+    line.match_indices(CONVERSATION_PREFIX)
+        .any(|(at, _)| !line[..at].ends_with(char::is_alphanumeric))
 }

@@ -133,6 +133,7 @@ impl TestServer {
             vec!["box7".into()],
             broker.session(Rights::none()),
             Router::new(),
+            false,
             shutdown.clone(),
         ));
         Self {

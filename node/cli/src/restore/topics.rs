@@ -7,6 +7,7 @@ use std::{fmt::Write as _, sync::Arc};
 
 use anyhow::{Context as _, bail, ensure};
 use wiber_protocol::{
+    conversation::people_of,
     job_op::NOTES_TOPIC,
     jobs::{QUEUE_GROUP, RESULTS_PREFIX},
     record::{Origin, Record},
@@ -129,6 +130,11 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         rights_warnings(&export, olds, news)?
     ))?;
     warn_of_losses(&export);
+    for name in olds.iter().filter(|name| people_of(name).is_some()) {
+        warn(&format!(
+            "{name} is a conversation: if one of its users was erased since the backup, delete the restored topic again"
+        ));
+    }
     Ok(())
 }
 

@@ -9,8 +9,9 @@ use wiber_client::{DirectMessage, NewsFeed, Publish};
 use wiber_protocol::people::NewsPage;
 
 use crate::{
+    backup::restore,
     clean::files_with,
-    cluster::Cluster,
+    cluster::{Cluster, TIMEOUT, wait_for},
     library::{client, with_timeout},
 };
 
@@ -138,4 +139,65 @@ async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_an
     cluster.ok("status --wait 1m");
     assert!(client(&cluster).removal_of("ada").await.unwrap().at_ms > 0);
     assert!(cluster.ok("dm list zoe").contains("bob: kept") && !cluster.ok("topics").contains("removed"));
+}
+
+#[test]
+fn a_name_that_only_looks_like_a_pattern_gets_a_warning_and_still_works() {
+    let cluster = Cluster::start(1);
+    for (line, warns) in [
+        ("pub dm:* hi", true),
+        ("sub dm:* --from-start --count 1", true),
+        ("history dm:ada:*", true),
+        ("topics dm:>", true),
+        ("groups orders*", true),
+        ("jobs add orders* hi", true),
+        ("schedules --queue orders*", true),
+        ("sub > --from-start --count 1", false),
+        ("topics *.paid", false),
+        ("topics delete dm:* --yes", true),
+    ] {
+        let (code, out, errors) = cluster.run(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, Some(0), "{line}: {errors}");
+        assert_eq!(errors.contains("is no pattern"), warns, "{line}: {errors}");
+        assert!(!out.contains("is no pattern"), "{line}");
+    }
+}
+
+#[test]
+fn a_restore_says_that_it_undoes_removals_and_erasures() {
+    let cluster = Cluster::start(1);
+    let backup = cluster.path("monday.wiber");
+    let file = backup.to_str().unwrap();
+    cluster.ok("dm send ada eve hi");
+    cluster.stdout_of(&["backup", file]);
+    cluster.ok("users erase eve --yes");
+    let (_, _, errors) = cluster.run(&["restore", file, "--topic", "dm:ada:eve"]);
+    assert!(errors.contains("was erased since the backup"), "{errors}");
+    let (_, out, _) = restore(&Cluster::configure(1), &backup);
+    assert!(out.contains("later removals of users are undone"), "{out}");
+}
+
+#[test]
+fn an_option_leaves_conversations_out_of_the_metrics() {
+    let mut cluster = Cluster::configure(2);
+    cluster.set_variable(1, "WIBER_METRICS_WITHOUT_CONVERSATIONS", "true");
+    wiber_testkit::Cluster::start(&mut cluster);
+    for line in [
+        "dm send ada zoe hi",
+        "groups set dm:ada:zoe push --max-deliveries 1",
+        "pub dead.dm:ada:zoe.push hi",
+        "jobs add push-dm:ada:zoe hi",
+        "pub adm:kept hi",
+    ] {
+        cluster.ok(line);
+    }
+    for path in ["/metrics", "/metrics?topics=all"] {
+        let [full, private] = [0, 1].map(|at| {
+            wait_for("the last topic", TIMEOUT, || {
+                Some(cluster.get(at, path)?.1).filter(|text| text.contains("adm:kept"))
+            })
+        });
+        assert!(full.contains(r#"{topic="dm:ada:zoe",group="push"}"#), "{full}");
+        assert!(!private.contains("zoe"), "{private}");
+    }
 }

@@ -83,6 +83,7 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     for words in [
         "which ends with log entry",
         "is the last one known to be committed",
+        "removals of users are undone",
         "--rebuild",
     ] {
         assert!(said.contains(words), "the log does not contain `{words}`: {said}");
