@@ -1,4 +1,5 @@
 # Three Wiber nodes and their backup: see docs/kubernetes.md. This file has not run on a real cluster.
+# kubernetes-app.yaml adds the port for applications' users (--app-port).
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: wiber }

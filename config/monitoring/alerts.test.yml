@@ -405,3 +405,33 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberMemoryLow",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_gateway_app_refusing_all{job="wiber-bad",instance="g",cause="disk"}', values: "0x30 1x30" }
+      - { series: 'wiber_gateway_app_refusing_all{job="wiber-good",cause="unavailable"}', values: "0x49 1 0x10" }
+      - { series: 'wiber_gateway_app_free_bytes{job="wiber-bad"}', values: "1000-1x60" }
+      - { series: 'wiber_gateway_app_free_bytes{job="wiber-good"}', values: "9000-1x60" }
+      - { series: 'wiber_gateway_app_sockets{job="wiber-bad"}', values: "95x60" }
+      - { series: 'wiber_gateway_app_sockets_max{job="wiber-bad"}', values: "100x60" }
+      - { series: 'wiber_gateway_app_sockets{job="wiber-good"}', values: "80x60" }
+      - { series: 'wiber_gateway_app_sockets_max{job="wiber-good"}', values: "100x60" }
+      - { series: 'wiber_gateway_app_refusals_total{job="wiber-bad",cause="bytes"}', values: "0x45 1x15" }
+      - { series: 'wiber_gateway_app_refusals_total{job="wiber-good",cause="bytes"}', values: "7x60" }
+      - { series: 'wiber_gateway_app_refusals_total{job="wiber-good",cause="messages"}', values: "0+9x60" }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="WiberUsersRefused",job="wiber-bad"}', value: 1 }
+          - { labels: '{alertname="WiberUsersSpaceFilling",job="wiber-bad"}', value: 1 }
+          - { labels: '{alertname="WiberUsersCrowded",job="wiber-bad"}', value: 1 }
+          - { labels: '{alertname="WiberUserOverBudget",job="wiber-bad"}', value: 1 }
+    alert_rule_test:
+      - alertname: WiberUsersRefused
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: wiber-bad, instance: g, cause: disk }
+            exp_annotations:
+              summary: "The gateway g refuses all users of your application. The cause is: disk."
+              description: "Users cannot send. Add disk space, or delete topics."

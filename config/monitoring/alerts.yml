@@ -355,3 +355,44 @@ groups:
         annotations:
           summary: "The gateway {{ $labels.instance }} fails over 5% of its requests."
           description: "Check that it reaches the nodes."
+
+      - alert: WiberUsersRefused
+        # The average also catches a refusal that comes and goes, as at the limit of connections.
+        expr: avg_over_time(wiber_gateway_app_refusing_all[2m]) >= 0.5
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The gateway {{ $labels.instance }} refuses all users of your application. The cause is: {{ $labels.cause }}."
+          description: >-
+            {{ if eq $labels.cause "disk" }}Users cannot send. Add disk space, or delete topics.
+            {{- else if eq $labels.cause "topics" }}Users cannot begin conversations. Raise limits.max_topics, or delete topics.
+            {{- else if eq $labels.cause "connections" }}Users cannot connect. Add a gateway, or raise its limit of open files.
+            {{- else if eq $labels.cause "rights" }}The gateway's login needs the rights publish and subscribe for all topics.
+            {{- else }}The gateway reaches no majority of the nodes. Run `wiber status`.{{ end }}
+
+      - alert: WiberUsersSpaceFilling
+        expr: predict_linear(wiber_gateway_app_free_bytes[6h], 86400) < 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this rate, the gateway {{ $labels.instance }} will refuse all users' messages within a day."
+          description: "Add disk space, or lower --app-limit bytes. The dashboard shows who stores most."
+
+      - alert: WiberUsersCrowded
+        expr: wiber_gateway_app_sockets / wiber_gateway_app_sockets_max > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway {{ $labels.instance }} has over 90% of the users' sockets that it allows."
+          description: "Add a gateway, or raise its limit of open files."
+
+      - alert: WiberUserOverBudget
+        expr: increase(wiber_gateway_app_refusals_total{cause="bytes"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A user of the gateway {{ $labels.instance }} has stored all the bytes that a day allows."
+          description: "The dashboard shows who stores most. Remove that user, or raise --app-limit bytes."

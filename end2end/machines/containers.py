@@ -1,5 +1,6 @@
 """Runs config/kubernetes.yaml and config/compose.yaml by imitating Kubernetes and Docker Compose."""
 
+import secrets
 import subprocess
 from functools import partial
 from http.client import HTTPConnection
@@ -47,6 +48,19 @@ def succeeds(machine: Machine, *words: str) -> bool:
     return subprocess.run(machine.command(*words), capture_output=True, check=False).returncode == 0
 
 
+def check_gateway(network: Network, command: list[str], secret: str, text: str) -> None:
+    """Starts a gateway whose secret is mounted at the path `secret`, and waits until it admits users."""
+    gateway = Machine(network, "gateway", "10.7.0.40")
+    gateway.write("cluster.yaml", text)
+    file = gateway.root / secret.lstrip("/")
+    file.parent.mkdir(parents=True)
+    file.write_text(secrets.token_hex(32))
+    gateway.start(*command)
+    probe = {"httpGet": {"path": "/healthz", "port": 8000}, "timeoutSeconds": 6}
+    wait_for("the port for users", partial(passes, gateway, probe))
+    gateway.stop()
+
+
 def kubernetes(network: Network) -> None:
     objects = yaml.safe_load_all((CONFIG / "kubernetes.yaml").read_text())
     config, headless, service, _budget, stateful, _claim, backup = objects
@@ -74,6 +88,10 @@ def kubernetes(network: Network) -> None:
             await_ready(pod)
     pods[0].wiber("status --wait 1m")
     pods[0].wiber("pub lobby hello")
+    gateways, _service = yaml.safe_load_all((CONFIG / "kubernetes-app.yaml").read_text())
+    [gateway] = gateways["spec"]["template"]["spec"]["containers"]
+    folder = next(mount["mountPath"] for mount in gateway["volumeMounts"] if mount["name"] == "secret")
+    check_gateway(network, gateway["command"], f"{folder}/app.secret", text)
     # Restart each pod with an empty volume and a new address. All pods but the first to restart reuse another pod's old
     # address.
     free = "10.7.0.20"
@@ -137,6 +155,10 @@ def compose(network: Network) -> None:
             await_health(container, service)
         assert f"offset {turn}" in first.wiber("pub lobby hello")
         second.wiber("status --wait 1m")
+        if turn == 1:
+            gateway = yaml.safe_load((CONFIG / "compose-app.yaml").read_text())["services"]["gateway"]
+            secret = f"/run/secrets/{gateway['secrets'][0]}"
+            check_gateway(network, gateway["command"], secret, file["configs"]["cluster"]["content"])
         second.wiber("backup /var/lib/wiber/all.wiber")
         for at, (container, service) in enumerate(services.items()):
             if at == 1:

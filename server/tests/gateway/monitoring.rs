@@ -169,7 +169,15 @@ fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     let node = wait_for("the group on the first node, which may lag", TIMEOUT, || {
         Some(scrape(&home, "/metrics?names=current")).filter(|metrics| metrics.contains("billing"))
     });
-    let pages = [node, home.get("/api/metrics").text().to_owned()];
+    let mut with_users = TestGateway::without_gateway(1);
+    let secret = with_users.path("app.secret");
+    fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
+    with_users.start_real_nodes(&["--app-port", "0", "--app-secret-file", secret.to_str().unwrap()]);
+    let metrics = |gateway: &TestGateway| gateway.get("/api/metrics").text().to_owned();
+    let of_users = wait_for("the size of the disk", TIMEOUT, || {
+        Some(metrics(&with_users)).filter(|text| text.contains("app_free_bytes"))
+    });
+    let pages = [node, metrics(&home), of_users];
     let words = |text: &str| -> Vec<String> {
         text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
             .map(str::to_owned)

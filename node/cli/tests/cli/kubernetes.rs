@@ -9,6 +9,7 @@ const MANIFESTS: &str = concat!(
     "---\n",
     include_str!("../../../../config/kubernetes-restore.yaml")
 );
+const GATEWAYS: &str = include_str!("../../../../config/kubernetes-app.yaml");
 const MANUAL: &str = include_str!("../../../../docs/kubernetes.md");
 const SIZING: &str = include_str!("../../../../docs/performance.md");
 
@@ -36,6 +37,8 @@ fn the_pods_are_restricted() {
     for kind in ["StatefulSet", "Deployment", "Job"] {
         check_restricted(&object(kind)["spec"]["template"]);
     }
+    let gateways = serde_yaml::Deserializer::from_str(GATEWAYS).next().unwrap();
+    check_restricted(&Value::deserialize(gateways).unwrap()["spec"]["template"]);
 }
 
 #[test]
