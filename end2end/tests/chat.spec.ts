@@ -4,10 +4,15 @@ import { appendFileSync, copyFileSync, mkdirSync, readFileSync, symlinkSync } fr
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, type Page, test as base } from '@playwright/test';
+import { Centrifuge } from 'centrifuge';
+import { WebSocket } from 'ws';
 import { leaderOf } from '../fixtures/admin.ts';
 import { BINARIES, Cluster, ROOT } from '../fixtures/cluster.ts';
+import { Flood } from '../fixtures/flood.ts';
 import { until } from '../fixtures/processes.ts';
+import { NGINX, startAppNginx } from '../fixtures/proxies.ts';
 
+const GUIDE = readFileSync(join(ROOT, 'docs/chat.md'), 'utf8');
 const SDK = join(ROOT, 'node/sdk');
 const TSC = join(SDK, 'node_modules/.bin/tsc');
 const WIBER = join(BINARIES, 'wiber');
@@ -49,10 +54,10 @@ class Guide {
     const path = (name: string) => join(this.cluster.folder, name);
     for (const folder of ['public', 'node_modules/wiber']) mkdirSync(path(folder), { recursive: true });
     let file = '';
-    for (const [, code = ''] of readFileSync(join(ROOT, 'docs/chat.md'), 'utf8').matchAll(/^```(?:js|html)\n(.*?)^```/gms)) {
-      file = /^(?:\/\/|<!--) (\S+)/.exec(code)?.[1] ?? file;
+    for (const [, code = ''] of GUIDE.matchAll(/^```(?:js|html)\n(.*?)^```/gms)) {
+      file = /^(?:\/\/|<!--) (\S+\.\w+)/.exec(code)?.[1] ?? file;
       // The test has no load balancer. Instead, the `port` parameter in the page's URL chooses the gateway.
-      const balanced = code.replace(':8000/', ':" + new URLSearchParams(location.search).get("port") + "/');
+      const balanced = code.replace(':8000', ':" + new URLSearchParams(location.search).get("port") + "');
       appendFileSync(path(file), balanced.replace('listen(3000', `listen(${this.cluster.ports.proxy}`));
     }
     symlinkSync(this.cluster.dataRoot, path('.data'));
@@ -66,7 +71,7 @@ class Guide {
 
   async open(page: Page, user: string, gateway: 0 | 1): Promise<void> {
     page.on('pageerror', (error) => expect.soft(error, user).toBeUndefined());
-    await page.goto(`http://localhost:${this.cluster.ports.proxy}/?user=${user}&port=${this.appPorts[gateway]}`);
+    await page.goto(`http://localhost:${this.cluster.ports.proxy}/?user=${encodeURIComponent(user)}&port=${this.appPorts[gateway]}`);
     await expect(page.locator('#state')).toHaveText('connected', { timeout: 60_000 });
   }
 }
@@ -76,7 +81,8 @@ const test = base.extend<{ guide: Guide }>({
     const guide = new Guide(await Cluster.create(info.parallelIndex));
     try {
       await guide.write();
-      await guide.cluster.startGateway(['--no-open', '--app-port', `${guide.appPorts[0]}`], ['wiber', 'up']);
+      const flags = /^npx wiber up (.*)/m.exec(GUIDE)![1]!.replace('8000', `${guide.appPorts[0]}`).split(' ');
+      await guide.cluster.startGateway(['--no-open', '--bind', '127.0.0.1', ...flags], ['wiber', 'up']);
       await guide.serve(guide.cluster.ports.proxy, 'node', 'server.mjs');
       await leaderOf(guide.cluster.ports.nodes, 60_000);
       await use(guide);
@@ -86,7 +92,7 @@ const test = base.extend<{ guide: Guide }>({
     }
   },
 });
-test.use({ viewport: { width: 840, height: 380 } });
+test.use({ viewport: { width: 840, height: 380 }, ignoreHTTPSErrors: true });
 
 async function enter(page: Page, field: string, text: string): Promise<void> {
   await page.getByPlaceholder(field).fill(text);
@@ -178,4 +184,75 @@ test('a message without an answer is not sent again, and the dashboard counts us
   await expect(page.locator('#state')).toHaveText('disconnected');
   await expect(card).toContainText('0 users are connected');
   await expect(card.getByRole('row', { name: 'removed user' })).toContainText('2');
+});
+
+test('the page shows any data from any name, and why a message waits', async ({ guide, page }) => {
+  const values = [{ toString: 1 }, [{ toString: 1, valueOf: 1 }], null, false, 0, '', '<img src=x>'];
+  const texts = values.map((value) => (typeof value === 'string' ? value : JSON.stringify(value)));
+  let isFull = false;
+  await page.routeWebSocket(/connection/, (socket) => {
+    const server = socket.connectToServer();
+    socket.onMessage((frame) => {
+      if (!isFull || !frame.includes('"method":"send"')) return server.send(frame);
+      socket.send(JSON.stringify({ id: JSON.parse(`${frame}`).id, error: { code: 100, message: 'no disk space', temporary: true } }));
+    });
+  });
+  await guide.open(page, 'ada', 0);
+  for (const [name, channel] of [['__proto__', 'dm:__proto__:ada'], ['é #<b>:*%', 'dm:ada:é%20#<b%3E%3A%2A%25']] as const) {
+    const token = await guide.run(WIBER, 'token', name);
+    const stranger = new Centrifuge(`ws://127.0.0.1:${guide.appPorts[0]}/connection/websocket`, { token, websocket: WebSocket, timeout: 60_000 });
+    stranger.connect();
+    try {
+      // The page gets the values first as history, and then live.
+      for (const expected of [texts, [...texts, ...texts]]) {
+        for (const value of values) await stranger.publish(channel, value);
+        await page.getByRole('link', { name }).click();
+        await expect(page.locator('#messages li')).toHaveText(expected);
+      }
+    } finally {
+      stranger.disconnect();
+    }
+  }
+
+  isFull = true;
+  await enter(page, 'Message', 'Who are you?');
+  await expect(page.locator('#unsent li')).toHaveText(['Who are you? (no disk space)']);
+  isFull = false;
+  await expect(page.locator('#messages .mine')).toHaveText(['Who are you?']);
+  await guide.open(page, 'é #<b>:*%', 0);
+  await expect(page.locator('#list a')).toHaveText(['ada (1)']);
+});
+
+test('two people chat through nginx with TLS, while a third floods the port and the leader is killed', async ({ guide, page: ada, context }) => {
+  test.skip(process.platform !== 'linux' || (!NGINX && process.env.CI !== 'true'), 'needs nginx and a second loopback address');
+  test.slow();
+  const [{ cluster }, [app, tls], bob] = [guide, guide.appPorts, await context.newPage()];
+  await guide.run('openssl', .../sudo openssl (.*)/.exec(GUIDE)![1]!.split(' '));
+  await startAppNginx(cluster, { tls, app, backend: cluster.ports.proxy });
+  const flood = new Flood(tls, await guide.run(WIBER, 'token', 'eve'), 'dm:ada:eve');
+  try {
+    await expect.poll(() => [...flood.refusals], { timeout: 60_000 }).toContain(429);
+    await ada.goto(`https://localhost:${tls}/?user=ada#bob`);
+    await bob.goto(`https://localhost:${tls}/?user=bob#ada`);
+    await expect(ada.locator('#present')).toHaveText('is here', { timeout: 60_000 });
+    await expect(ada.getByRole('link', { name: 'eve' })).toBeVisible();
+
+    const leader = await leaderOf(cluster.ports.nodes);
+    const lines = (name: string) => Array.from({ length: 8 }, (_, number) => `${name} ${number}`);
+    const people = Object.entries({ ada, bob });
+    await Promise.all(people.map(async ([name, page]) => {
+      for (const line of lines(name)) {
+        await enter(page, 'Message', line);
+        if (line === 'ada 3') expect((await fetch(`${cluster.url}/cluster/node/${leader.id}/kill`, { method: 'POST' })).ok).toBe(true);
+      }
+    }));
+    for (const [name, page] of people) {
+      await expect(page.locator('#unsent li')).toHaveCount(0, { timeout: 60_000 });
+      await expect(page.locator('#messages .mine')).toHaveText(lines(name));
+    }
+    await expect(ada.locator('#messages li')).toHaveCount(16);
+    await expect(bob.locator('#messages li')).toHaveText(await ada.locator('#messages li').allTextContents());
+  } finally {
+    flood.stop();
+  }
 });
