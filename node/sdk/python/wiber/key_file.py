@@ -28,7 +28,9 @@ _ENCODED = _any_of(r"[\w+/-]{32,}")
 _PEM_BODY = _any_of(r"^[A-Za-z0-9+/= \t]+$")
 #: A space, or a script that needs no spaces. Beside other keys, such a line may be a title.
 _PROSE = _any_of(r" |[^\x00-\u0dff]")
-#: Joined words and numbers. Beside a public key, such a line may be that key's name.
+#: A UUID or a thumbprint, in lower case. Beside a public key, such a line may be that key's id.
+_KEY_ID = _any_of(r"^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{40}|[\w-]{43})$")
+#: Joined words and numbers. Beside another key, such a line may be that key's name.
 _LABEL = _any_of(
     r"^(([A-Z]?[a-z]+|[A-Z]+)[0-9]*[_.:@=-]+|[0-9]+[_.:-]){2,}[A-Za-z]*[0-9]*:?$", r"^([A-Z][a-z]{2,})+[0-9]*$"
 )
@@ -102,10 +104,12 @@ def signing_key(secret: str | bytes) -> bytes:
     try:
         return _first_secret(text).encode()
     except ValueError:
-        # A single value needs no mark, because the caller has passed it as the secret.
+        # A single value needs no mark, because the caller has passed it as the secret. A line end shows a file.
         plain = data.strip()
-        is_public = not _NOT_TEXT.search(text) and _is_public(_PADDING.sub("", text))
-        if len(plain) < _MIN_SECRET_BYTES or b"\n" in plain or is_public:
+        is_no_secret = not _NOT_TEXT.search(text) and (
+            re.search(r"^#|[\r\n]", text) or _is_public(_PADDING.sub("", text))
+        )
+        if len(plain) < _MIN_SECRET_BYTES or b"\n" in plain or is_no_secret:
             raise
         return plain
 
@@ -147,7 +151,8 @@ def _doubt(line: str, secrets: int, has_public_key: bool) -> str | None:
     for reason, pattern in _DOUBTS.items():
         if pattern.search(lower):
             return reason
-    if ((has_public_key or secrets > 1) and _PROSE.search(line)) or (has_public_key and _LABEL.search(line)):
+    is_note = (has_public_key or secrets > 1) and (_PROSE.search(line) or _LABEL.search(line))
+    if is_note or (has_public_key and _KEY_ID.search(lower)):
         return "looks like a note on another key"
     return None
 

@@ -27,7 +27,9 @@ const ENCODED = /[\w+/-]{32,}/g;
 const PEM_BODY = /^[A-Za-z0-9+/= \t]+$/;
 /** A space, or a script that needs no spaces. Beside other keys, such a line may be a title. */
 const PROSE = / |[^\x00-\u0dff]/;
-/** Joined words and numbers. Beside a public key, such a line may be that key's name. */
+/** A UUID or a thumbprint, in lower case. Beside a public key, such a line may be that key's id. */
+const KEY_ID = /^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{40}|[\w-]{43})$/;
+/** Joined words and numbers. Beside another key, such a line may be that key's name. */
 const LABEL = anyOf(
   /^(([A-Z]?[a-z]+|[A-Z]+)[0-9]*[_.:@=-]+|[0-9]+[_.:-]){2,}[A-Za-z]*[0-9]*:?$/,
   /^([A-Z][a-z]{2,})+[0-9]*$/,
@@ -104,10 +106,10 @@ export function signingKey(secret: string | Uint8Array): string {
   try {
     return firstSecret(text);
   } catch (error) {
-    // A single value needs no mark, because the caller has passed it as the secret.
+    // A single value needs no mark, because the caller has passed it as the secret. A line end shows a file.
     const plain = new TextDecoder().decode(data).trim();
-    const isPublicText = !NOT_TEXT.test(text) && isPublic(trim(text));
-    if (Buffer.byteLength(plain) < MIN_SECRET_BYTES || plain.includes("\n") || isPublicText) throw error;
+    const isNoSecret = !NOT_TEXT.test(text) && (/^#|[\r\n]/.test(text) || isPublic(trim(text)));
+    if (Buffer.byteLength(plain) < MIN_SECRET_BYTES || plain.includes("\n") || isNoSecret) throw error;
     return plain;
   }
 }
@@ -146,8 +148,8 @@ function doubtOf(line: string, secrets: number, hasPublicKey: boolean): string |
   const lowered = lower(line);
   const found = DOUBTS.find(([, pattern]) => pattern.test(lowered));
   if (found) return found[0];
-  const isNote = ((hasPublicKey || secrets > 1) && PROSE.test(line)) || (hasPublicKey && LABEL.test(line));
-  return isNote ? "looks like a note on another key" : undefined;
+  const isNote = (hasPublicKey || secrets > 1) && (PROSE.test(line) || LABEL.test(line));
+  return isNote || (hasPublicKey && KEY_ID.test(lowered)) ? "looks like a note on another key" : undefined;
 }
 
 function isPublic(line: string): boolean {

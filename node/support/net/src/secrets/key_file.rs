@@ -137,8 +137,9 @@ fn doubt(line: &str, secrets: usize, has_public_key: bool) -> Option<&'static st
     let found = patterns::DOUBTS
         .iter()
         .find(|(_, pattern)| pattern.is_match(&lower));
-    let is_note = ((has_public_key || secrets > 1) && patterns::PROSE.is_match(line))
-        || (has_public_key && patterns::LABEL.is_match(line));
+    let is_note = (has_public_key || secrets > 1)
+        && (patterns::PROSE.is_match(line) || patterns::LABEL.is_match(line))
+        || has_public_key && patterns::KEY_ID.is_match(&lower);
     found
         .map(|(reason, _)| *reason)
         .or(is_note.then_some("looks like a note on another key"))

@@ -20,13 +20,16 @@ pub(super) static ENCODED: LazyLock<Regex> = LazyLock::new(|| any_of(&[r"[\w+/-]
 pub(super) static PEM_BODY: LazyLock<Regex> = LazyLock::new(|| any_of(&[r"^[A-Za-z0-9+/= \t]+$"]));
 /// A space, or a script that needs no spaces. Beside other keys, such a line may be a title.
 pub(super) static PROSE: LazyLock<Regex> = LazyLock::new(|| any_of(&[r" |[^\x00-\u0dff]"]));
-/// Joined words and numbers. Beside a public key, such a line may be that key's name.
+/// Joined words and numbers. Beside another key, such a line may be that key's name.
 pub(super) static LABEL: LazyLock<Regex> = LazyLock::new(|| {
     any_of(&[
         r"^(([A-Z]?[a-z]+|[A-Z]+)[0-9]*[_.:@=-]+|[0-9]+[_.:-]){2,}[A-Za-z]*[0-9]*:?$",
         r"^([A-Z][a-z]{2,})+[0-9]*$",
     ])
 });
+/// A UUID or a thumbprint, in lower case. Beside a public key, such a line may be that key's id.
+pub(super) static KEY_ID: LazyLock<Regex> =
+    LazyLock::new(|| any_of(&[r"^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{40}|[\w-]{43})$"]));
 /// Text that is never a secret, in lower case.
 pub(super) static PUBLIC: LazyLock<Regex> = LazyLock::new(|| {
     any_of(&[
