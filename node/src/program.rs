@@ -133,10 +133,7 @@ fn prepare(
     let nats_listen = args.nats_listen.as_deref().filter(|address| !address.is_empty());
     let taken = ports.bind_nats(&own_entry, nats_listen, file.nats.optional)?;
     let (config, spec) = (file.cluster(), own_entry.spec());
-    let false_clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
-    if args.clock_skew_ms != 0.0 || args.clock_drift_ppm != 0.0 {
-        false_clock.inject(args.clock_fault());
-    }
+    let false_clock = system_clock(args);
     let clock: Arc<dyn Clock> = false_clock.clone();
     let (folder, aside) = open_folder(args, &spec, &config, clock.wall_us())?;
     let mut rng = rand::rng();
@@ -228,6 +225,15 @@ fn prepare(
         metrics_without_conversations: args.metrics_without_conversations,
     };
     Ok((start, serving, folder, console))
+}
+
+/// Returns the machine's clock, with the fault that the flags ask for.
+fn system_clock(args: &Args) -> Arc<FalseClock> {
+    let false_clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
+    if args.clock_skew_ms != 0.0 || args.clock_drift_ppm != 0.0 {
+        false_clock.inject(args.clock_fault());
+    }
+    false_clock
 }
 
 /// Locks the data folder. If `--rebuild` has moved the old folder aside, also returns that folder's new path.

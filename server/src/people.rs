@@ -16,6 +16,7 @@ use wiber_client::{Client, ReadError};
 pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
     conversation::{people_of, sorted_topic},
+    denial,
     gateway::UserOutage,
     people::{NewsPage, Removal},
 };
@@ -212,7 +213,7 @@ impl Shared {
         loop {
             let next = feed.next().await;
             *self.outage.lock() = next.as_ref().err().map(|error| match error {
-                ReadError::Rejected(_) => UserOutage::Rights,
+                ReadError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
                 _ => UserOutage::Unavailable,
             });
             match next {

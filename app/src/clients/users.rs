@@ -16,10 +16,13 @@ use crate::{
     },
 };
 
-const COLUMNS: Columns = &[("", "cause of refusal"), ("num", "since the gateway started")];
+const COLUMNS: Columns = &[
+    ("", "cause of refusal"),
+    ("num", "refused since the gateway started"),
+];
 const STORED_COLUMNS: Columns = &[
     ("", "who stores most"),
-    ("num", "within a day"),
+    ("num", "stored within a day"),
     ("num", "refused messages"),
 ];
 
@@ -83,6 +86,7 @@ pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
         let content = vec![
             paragraph("alarm", warnings),
             paragraph("", connected),
+            sheet(COLUMNS, rows, memo(|| "Nothing was refused.".to_owned()), None),
             paragraph("", budget),
             sheet(
                 STORED_COLUMNS,
@@ -90,7 +94,6 @@ pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
                 memo(|| "No user has stored anything within a day.".to_owned()),
                 None,
             ),
-            sheet(COLUMNS, rows, memo(|| "Nothing was refused.".to_owned()), None),
         ];
         section(
             "app-users",

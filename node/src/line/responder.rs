@@ -223,7 +223,7 @@ impl Responder<'_> {
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
                 Some(PendingReply::Gateway(command)) => {
-                    Box::pin(self.answer_gateway_command(*command)).await?
+                    Box::pin(self.answer_gateway_command(*command)).await?;
                 }
                 Some(PendingReply::Jobs(command)) => {
                     Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?;

@@ -153,7 +153,6 @@ pub fn outage_reason(verdict: &Verdict) -> Option<&'static str> {
 
 /// Says why gateways refuse all users: the causes that gateways have reported to these nodes, and the `known` ones.
 pub fn user_outage_items<'a>(
-    verdict: &Verdict,
     statuses: impl Iterator<Item = &'a NodeStatus>,
     known: &[UserOutage],
 ) -> Vec<AttentionItem> {
@@ -162,8 +161,6 @@ pub fn user_outage_items<'a>(
         .filter_map(|text| UserOutage::from_warning(text));
     let all: BTreeSet<_> = reported.chain(known.iter().copied()).collect();
     all.into_iter()
-        // An outage of the whole cluster has its own item.
-        .filter(|outage| *outage != UserOutage::Unavailable || outage_reason(verdict).is_none())
         .map(|outage| AttentionItem::new(outage.warning(), "/clients"))
         .collect()
 }

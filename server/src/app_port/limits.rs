@@ -72,7 +72,12 @@ impl Limits {
                 "size" => &mut limits.size_bytes,
                 "conversations" => &mut limits.conversations_per_h,
                 "bytes" => {
-                    limits.bytes_per_day = Some(value.parse().map_err(|_| usage())?);
+                    limits.bytes_per_day = Some(
+                        wiber_protocol::quantity::size(value)
+                            .or(value.parse().ok())
+                            .and_then(NonZeroU64::new)
+                            .ok_or_else(usage)?,
+                    );
                     continue;
                 }
                 _ => return Err(usage()),

@@ -102,8 +102,8 @@ pub(super) struct Rights {
     pub has_conversations: bool,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     caps: Vec<Capability>,
-    /// For each of the user's conversations that `caps` names literally, what the first such item allows.
-    named_conversations: HashMap<String, RightSet>,
+    /// The user's conversations that a cap names literally without allowing anything.
+    closed: BTreeSet<String>,
     /// The channels that the token lists in its JWT claim `channels`. The user can only subscribe to these.
     pub claimed: BTreeSet<String>,
     /// The rights from the claim `allow` of each subscription token, by channel. An entry is removed when its
@@ -113,30 +113,26 @@ pub(super) struct Rights {
 
 impl Rights {
     pub(super) fn set_caps(&mut self, user: &str, caps: Vec<Capability>) {
-        let named = caps
-            .iter()
-            .rev()
-            .flat_map(|cap| cap.own_conversations(user).map(|name| (name, cap.allow)));
-        self.named_conversations = named.collect();
+        let closing = caps.iter().filter(|cap| cap.allow.0 == 0);
+        self.closed = closing.flat_map(|cap| cap.own_conversations(user)).collect();
         self.caps = caps;
     }
 
     /// Returns whether a cap lists only some rights for a conversation in which the user has all four anyway.
-    pub(super) fn has_ineffective_cap(&self) -> bool {
-        self.has_conversations
-            && self
-                .named_conversations
-                .values()
-                .any(|set| (1..4).contains(&set.0.count_ones()))
+    pub(super) fn has_ineffective_cap(&self, user: &str) -> bool {
+        let mut partial = self
+            .caps
+            .iter()
+            .filter(|cap| (1..4).contains(&cap.allow.0.count_ones()));
+        self.has_conversations && partial.any(|cap| cap.own_conversations(user).next().is_some())
     }
 
     /// Returns whether a cap closes this conversation, in any spelling. No other grant opens it then.
     fn is_closed(&self, channel: &str) -> bool {
-        !self.named_conversations.is_empty()
-            && (self
-                .named_conversations
-                .get(sorted_topic(channel).as_deref().unwrap_or(channel)))
-            .is_some_and(|set| set.0 == 0)
+        !self.closed.is_empty()
+            && self
+                .closed
+                .contains(sorted_topic(channel).as_deref().unwrap_or(channel))
     }
 
     pub(super) fn permits(&self, user: &str, right: Right, channel: &str) -> bool {

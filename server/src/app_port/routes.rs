@@ -47,7 +47,7 @@ async fn health(State((port, _)): State<(Arc<Port>, Sockets)>) -> (StatusCode, J
     if port.store.is_ready().await {
         return (StatusCode::OK, Json(json!({"status": "ok"})));
     }
-    let detail = "This gateway does not reach a majority of the nodes.";
+    let detail = "This gateway does not reach a majority of the nodes, or they refuse its login.";
     (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"detail": detail})))
 }
 

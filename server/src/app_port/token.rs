@@ -16,8 +16,7 @@ use super::{
 /// Maximum size of a token's `info` claim. It is limited because every gateway stores the `info` of each client that is
 /// online.
 const MAX_INFO_BYTES: usize = 1 << 10;
-/// How far in the future `iat` and `nbf` can be. Removing a user revokes only the tokens issued before the removal, so a
-/// token with a future `iat` would survive the removal.
+/// How far in the future `iat` and `nbf` can be, in case the backend's clock is ahead.
 const MAX_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value is almost certainly in milliseconds instead of seconds, so
 /// the token would never expire.
@@ -177,8 +176,8 @@ impl Claims {
             warn_once(
                 "early token",
                 format_args!(
-                    "a token's `iat` or `nbf` is {} s ahead, so its user must wait; check the clocks of the backend and \
-                 of this gateway",
+                    "a token's `iat` or `nbf` is {} s ahead, so its user must wait, and a removal can miss it; check \
+                 the clocks of the backend and of this gateway",
                     (start_ms - now_ms) / 1_000
                 ),
             );

@@ -47,7 +47,7 @@ impl User {
         rights.has_conversations = claims.conversations.unwrap_or(true);
         rights.set_caps(&self.name, claims.caps.unwrap_or_default());
         rights.claimed = claims.channels.unwrap_or_default();
-        if rights.has_ineffective_cap() {
+        if rights.has_ineffective_cap(&self.name) {
             warn_once(
                 "ineffective cap",
                 format_args!(

@@ -60,11 +60,7 @@ impl Watcher {
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
         self.choose_node(report);
         let mut attention = self.known.borrow().clone();
-        let of_users = user_outage_items(
-            &report.verdict,
-            report.rows.iter().filter_map(NodeRow::status),
-            &[],
-        );
+        let of_users = user_outage_items(report.rows.iter().filter_map(NodeRow::status), &[]);
         attention.count += of_users.len() as u64;
         attention.items.splice(..0, of_users);
         if let Some(text) = outage_reason(&report.verdict).filter(|_| !attention.items.is_empty()) {

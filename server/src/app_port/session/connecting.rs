@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Sdk, Session, subscribing::Subscription};
 use crate::{
+    app_figures::Cause,
     app_port::{
         limits::RefusingRateLimit,
         refusal::Refusal,
@@ -146,6 +147,10 @@ impl Session {
             };
             match self.open(user, &subscribe, OpenedBy::Claim).await {
                 Ok(both) => opened.push(both),
+                // The subscriptions of the user's other devices do not fail a refresh. The next one tries again.
+                Err(refusal) if self.user().is_some() && refusal.cause == Some(Cause::Subscriptions) => {
+                    omit(&subscribe.channel, &refusal);
+                }
                 Err(refusal) if refusal.is_temporary() => return Err(refusal),
                 Err(refusal) => omit(&subscribe.channel, &refusal),
             }

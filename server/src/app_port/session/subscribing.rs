@@ -21,8 +21,8 @@ use crate::{
 
 /// A client sets this bit in `flag` to get an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
-/// A client that was told to subscribe again must do so within this time. Otherwise it is made to reconnect, because it
-/// may be [`Sdk::Dart`] under another name.
+/// A client that was told to subscribe again must do so within this time. Otherwise it is made to reconnect, at the
+/// latest with the next ping, because it may be [`Sdk::Dart`] under another name.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
 
 pub(super) enum Source {

@@ -95,9 +95,6 @@ impl Headroom {
         is_new_topic: bool,
         now: Instant,
     ) -> Result<(), Refusal> {
-        self.bytes
-            .try_consume(room.bytes, bytes, now)
-            .ok_or(Refusal::DISK_FULL)?;
         if is_new_topic {
             self.topics
                 .try_consume(room.topics, 1, now)
@@ -106,7 +103,9 @@ impl Headroom {
             // then. Otherwise a burst of new topics could use up the share that is reserved for the backend.
             self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
         }
-        Ok(())
+        self.bytes
+            .try_consume(room.bytes, bytes, now)
+            .ok_or(Refusal::DISK_FULL)
     }
 }
 
@@ -136,7 +135,7 @@ mod tests {
         };
         let room = FreeCapacity::new(Some(LimitUse { used: 6, max: 10 }), Some(&disk), 50);
         let (mut headroom, now) = (Headroom::default(), Instant::now());
-        let results = [(1, true), (1, true), (1, true), (97, false), (1, false)]
+        let results = [(1, true), (1, true), (1, true), (98, false), (1, false)]
             .map(|(bytes, is_new)| headroom.admit_message(room, bytes, is_new, now).err());
         assert_eq!(
             results,

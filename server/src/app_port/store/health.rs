@@ -13,7 +13,7 @@ use crate::{app_figures::Health, app_port::limits::Limits};
 /// The port counts as full for this long after it has refused a socket.
 const REFUSED_SOCKET_MEMORY: Duration = Duration::from_secs(10);
 /// The gateway's login counts as lacking a right for this long after a denied message, unless a message is stored.
-const DENIED_SEND_MEMORY: Duration = Duration::from_mins(10);
+const DENIED_SEND_MEMORY: Duration = Duration::from_mins(3);
 /// The cluster counts as unavailable only after this time, which is longer than a start or an election takes.
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);
 
@@ -51,8 +51,10 @@ impl Store {
 
     fn health(&self, limits: &Limits, now: Instant) -> Health {
         let (room, of_news) = (self.free_capacity(), self.people.outage());
+        let is_denied =
+            of_news == Some(UserOutage::Rights) || room.is_none() && self.cluster.denial_reason().is_some();
         let mut failures = self.failures.lock();
-        failures.unavailable_since = (room.is_none() || of_news == Some(UserOutage::Unavailable))
+        failures.unavailable_since = (!is_denied && (room.is_none() || of_news.is_some()))
             .then(|| failures.unavailable_since.unwrap_or(now));
         let is_within = |at: Option<Instant>, span| at.is_some_and(|at| now < at + span);
         let causes = [
@@ -71,7 +73,7 @@ impl Store {
             ),
             (
                 UserOutage::Rights,
-                of_news == Some(UserOutage::Rights) || is_within(failures.denied_send, DENIED_SEND_MEMORY),
+                is_denied || is_within(failures.denied_send, DENIED_SEND_MEMORY),
             ),
         ];
         let free_bytes = room.map(|room| room.bytes).filter(|bytes| *bytes < u64::MAX);

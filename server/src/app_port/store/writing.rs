@@ -23,7 +23,7 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ID_BYTES: usize = 128;
 /// The disk space of a message and of its sender's read marker, without the data, the id and the names.
-const RECORD_BYTES: usize = 300;
+const RECORD_BYTES: usize = 350;
 
 impl Store {
     /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
@@ -150,7 +150,8 @@ impl Store {
     ) -> Result<Published, Refusal> {
         self.reserve(user, bytes, is_new_topic)?;
         let result = Box::pin(self.client.send(publish)).await;
-        let is_denied = matches!(&result, Err(PublishError::Rejected(reason)) if denial::is_any(reason));
+        let is_denied =
+            matches!(&result, Err(PublishError::Rejected(reason)) if denial::is_of_command(reason));
         if is_denied || result.is_ok() {
             self.failures.lock().denied_send = is_denied.then(Instant::now);
         }

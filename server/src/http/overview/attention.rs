@@ -196,12 +196,13 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         .gateway
         .app_figures
         .as_ref()
+        .filter(|_| !is_unstarted(&nodes))
         .map(|figures| figures.health.lock().outages.clone());
     let statuses = nodes
         .iter()
         .filter(|node| node.live)
         .filter_map(|node| node.status.as_ref());
-    let of_users = user_outage_items(&verdict, statuses, &own_outages.unwrap_or_default());
+    let of_users = user_outage_items(statuses, &own_outages.unwrap_or_default());
     let is_sample_solved = reports.gateway.sample.is_solved();
     let mut attention = Attention {
         is_sample_solved,

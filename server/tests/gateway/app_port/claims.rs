@@ -133,3 +133,14 @@ fn the_sdks_for_go_and_dart_reconnect_where_they_would_hang() {
     });
     assert_eq!(dart.socket.close_code(), 3010);
 }
+
+#[test]
+fn another_devices_subscriptions_do_not_fail_a_refresh() {
+    let rig = Rig::new(&["--app-limit", "subscriptions=1"]);
+    let claim = json!({"channels": ["room"]});
+    let (_phone, mut laptop) = (rig.user("ada", &claim), rig.user("ada", &json!({})));
+    laptop
+        .ask("refresh", &json!({"token": token("ada", &claim)}))
+        .unwrap();
+    assert_eq!(rig.logged("leaving out \"room\""), 1);
+}

@@ -92,7 +92,7 @@ fn strangers_give_way_to_users_and_a_silent_user_is_closed() {
 
 #[test]
 fn a_days_bytes_count_repeats_outlast_a_socket_and_show_who_stores_most() {
-    let rig = Rig::new(&["--app-limit", "bytes=10000"]);
+    let rig = Rig::new(&["--app-limit", "bytes=10kB"]);
     let send = |name, bytes| {
         rig.user(name, &json!({}))
             .send(CONVERSATION_TOPIC, "1", "x".repeat(bytes))

@@ -205,7 +205,7 @@ fn bad_token(kind: &str, is_for_channel: bool) -> String {
         "past its expire_at" => changes["expire_at"] = (now_s() - 1).into(),
         "not valid yet" => changes["iat"] = (now_s() + 600).into(),
         "with more channels than the [limit](#limits)" => {
-            changes["channels"] = (0..501).map(|n| format!("r{n}")).collect()
+            changes["channels"] = (0..501).map(|n| format!("r{n}")).collect();
         }
         "for another client" => changes["client"] = "other".into(),
         "from before a removal" => changes["iat"] = (now_s() - 3_600).into(),
@@ -326,7 +326,11 @@ fn only_a_literal_cap_without_rights_closes_an_own_conversation() {
         (json!([literal(CONVERSATION_TOPIC, &[])]), false),
         (json!([literal("dm:bob:ada", &[])]), false),
         (
-            json!([wildcard(&ALL_RIGHTS), literal(CONVERSATION_TOPIC, &[])]),
+            json!([
+                wildcard(&ALL_RIGHTS),
+                literal(CONVERSATION_TOPIC, &ALL_RIGHTS),
+                literal(CONVERSATION_TOPIC, &[])
+            ]),
             false,
         ),
     ] {

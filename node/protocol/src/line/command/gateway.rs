@@ -59,15 +59,19 @@ impl UserOutage {
                  add a gateway"
             }
             Self::Rights => {
-                "a gateway refuses its users, because the nodes deny it access; its login needs `monitor`, and \
-                 `publish` and `subscribe` for >"
+                "a gateway refuses its users, because the nodes deny it access; its login needs monitor, and \
+                 publish and subscribe for >"
             }
         }
     }
 
-    /// Recognises one of the warnings in a node's status.
+    /// Recognises one of the warnings in a node's status by its words before the first comma, which therefore must stay
+    /// the same in all versions.
     pub fn from_warning(text: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|outage| outage.warning() == text)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|outage| outage.warning().split(',').next() == text.split(',').next())
     }
 }
 
