@@ -368,8 +368,8 @@ groups:
             {{ if eq $labels.cause "disk" }}Users cannot send. Add disk space, or delete topics.
             {{- else if eq $labels.cause "topics" }}Users cannot begin conversations. Raise limits.max_topics, or delete topics.
             {{- else if eq $labels.cause "connections" }}Users cannot connect. Add a gateway, or raise its limit of open files.
-            {{- else if eq $labels.cause "rights" }}The gateway's login needs the rights publish and subscribe for all topics.
-            {{- else }}The gateway reaches no majority of the nodes. Run `wiber status`.{{ end }}
+            {{- else if eq $labels.cause "rights" }}The gateway's login needs the right monitor, and publish and subscribe for all topics.
+            {{- else }}The gateway reaches no majority of the nodes, or no admin port. Run `wiber status`.{{ end }}
 
       - alert: WiberUsersSpaceFilling
         expr: predict_linear(wiber_gateway_app_free_bytes[6h], 86400) < 0
