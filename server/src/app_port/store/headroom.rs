@@ -12,7 +12,8 @@ use crate::app_port::refusal::Refusal;
 const RESERVE_DIVISOR: u64 = 5;
 /// Maximum disk space that is reserved for the backend, however large the disk is.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
-/// Less room than this counts as none. Otherwise most messages could be refused while no outage is reported.
+/// Below this free space, the gateway refuses all messages and reports an outage. Without this limit, a few free bytes
+/// would hide the outage.
 const MIN_ROOM_BYTES: u64 = 64 << 10;
 /// A node's status shows a change within this time.
 const STATUS_DELAY: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use crate::{app_figures::Health, app_port::limits::Limits};
 
 /// The port counts as full for this long after it has refused a socket.
 const REFUSED_SOCKET_MEMORY: Duration = Duration::from_secs(10);
-/// The gateway's login counts as lacking a right for this long after a denied message, unless a message is stored.
+/// How long the gateway reports a missing right after a node has denied a message. A stored message ends the report.
 const DENIED_SEND_MEMORY: Duration = Duration::from_mins(3);
 /// The cluster counts as unavailable only after this time, which is longer than a start or an election takes.
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);

@@ -136,7 +136,7 @@ impl Store {
                 "recovery",
                 format_args!(
                     "a user without the right `hst` has recovered earlier messages, and could read a channel's whole past \
-                 in that way; --app-recovery-needs-history prevents it"
+                     in that way; --app-recovery-needs-history prevents it"
                 ),
             );
         }
@@ -170,7 +170,7 @@ impl Store {
             return Err(Refusal::UNAVAILABLE);
         }
         let mut holds = absence.is_ended_by(&deletions, now_ms, now_ms);
-        if !holds {
+        if !holds && deletions.created.is_some() && deletions.count == 0 {
             // The client may have been away for long. The oldest record then shows that the topic is old enough.
             let oldest = Read::new(topic, ReadFrom::Since(0)).limit(1);
             let page = self.read(user, oldest, Consistency::Strong).await?;

@@ -156,12 +156,12 @@ impl Store {
             self.failures.lock().denied_send = is_denied.then(Instant::now);
         }
         // A duplicate, or a message for a full topic, is found out only after the log has stored it. So it counts, too.
-        if is_denied
-            || matches!(
-                result,
-                Err(PublishError::Unavailable(_) | PublishError::TooLarge { .. })
-            )
-        {
+        let is_unwritten = match &result {
+            Err(PublishError::Rejected(reason)) => denial::is_any(reason),
+            Err(PublishError::Unavailable(_) | PublishError::TooLarge { .. }) => true,
+            _ => false,
+        };
+        if is_unwritten {
             self.figures.usage.lock().refund(user.name(), bytes);
         } else {
             self.figures.stored_bytes.fetch_add(bytes, Relaxed);
