@@ -81,7 +81,10 @@ fn the_reference_shows_every_operation_and_has_no_dead_links() {
     let home = TestGateway::new(1);
     let (document, answer) = (home.get("/api/openapi.json").json(), home.get("/api/docs"));
     let page = answer.text();
-    let is_anchor = |id: &str| page.matches(&format!(" id='{id}'")).count() == 1;
+    let anchors: Vec<_> = (page.split(" id='").skip(1))
+        .filter_map(|rest| rest.split('\'').next())
+        .collect();
+    let is_anchor = |id: &str| anchors.iter().filter(|anchor| **anchor == id).count() == 1;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for operation in methods.as_object().unwrap().values() {
             assert!(is_anchor(operation["operationId"].as_str().unwrap()), "{path}");
