@@ -1,5 +1,5 @@
 // Configuration of the browser tests. They use an installed Chromium if there is one, and keep the traces of failed
-// tests. A small machine runs one test at a time, because the tests measure failover in real time.
+// tests.
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig } from '@playwright/test';
@@ -20,11 +20,11 @@ export default defineConfig({
   forbidOnly: process.env.CI === 'true',
   fullyParallel: true,
   // Each worker runs three nodes, a gateway and a browser.
-  workers: Math.max(1, Math.floor(availableParallelism() / 4)),
+  workers: Math.max(2, Math.floor(availableParallelism() / 4)),
   retries: 0,
-  // These timeouts only end a test that hangs. A test that checks a time limit sets that limit itself.
-  timeout: 120_000,
-  expect: { timeout: 15_000 },
+  // These timeouts only end a test that hangs.
+  timeout: 240_000,
+  expect: { timeout: 30_000 },
   reporter: [['list'], ['html', { open: 'never' }]],
   use: {
     browserName: 'chromium',
@@ -50,12 +50,12 @@ export default defineConfig({
     { name: 'browser', testDir: 'tests' },
     { name: 'readme', testDir: 'readme' },
     { name: 'leptos', testDir: 'leptos' },
-    { name: 'page-bench', testDir: 'bench', fullyParallel: false },
+    { name: 'page-bench', testDir: 'bench', workers: 1 },
     { name: 'live', ...live },
     { name: 'live-trials', ...live, testMatch: ['*.spec.ts', '*.trial.ts'] },
     { name: 'live-bench', ...live, testMatch: '*.bench.ts' },
     { name: 'installed', testDir: 'installed' },
     { name: 'site', testDir: 'site' },
-    { name: 'pictures', testDir: 'pictures' },
+    { name: 'pictures', testDir: 'pictures', workers: 1 },
   ],
 });

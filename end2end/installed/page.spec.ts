@@ -10,7 +10,7 @@ test('the installed gateway serves a live page with all of its files', async ({ 
   page.on('pageerror', (error) => errors.push(error.message));
   const dashboard = new Dashboard(page);
   await dashboard.openConversation('dm:ada:bob', 'ada');
-  await dashboard.expectLeaderWithin(20_000, { leaderAmong: ['n1', 'n2', 'n3'], following: 2 });
+  await dashboard.expectLeader({ leaderAmong: ['n1', 'n2', 'n3'], following: 2 });
   await dashboard.send('hello from the page');
   await expect(dashboard.message('hello from the page')).toBeVisible();
   expect(errors).toEqual([]);

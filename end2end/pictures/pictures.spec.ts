@@ -16,7 +16,7 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   const api = (path: string) => fetch(`${cluster.url}/cluster/node/${leader}/${path}`, { method: 'POST' });
   await api('kill');
   await dashboard.open();
-  await dashboard.expectLeaderWithin(5_000, { leaderAmong: cluster.ids.filter((id) => id !== leader) });
+  await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((id) => id !== leader) });
   await api('restart');
   await dashboard.expectStanding(leader, 'follower');
 

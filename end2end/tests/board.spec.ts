@@ -40,7 +40,6 @@ const counts = (page: Page) => states(page).locator('b');
 const jobs = (page: Page) => page.getByRole('region', { name: 'Jobs', exact: true });
 
 test('six broken queues each name their cause, the worst first', async ({ cluster, dashboard, page, request, expectedConsole }) => {
-  test.setTimeout(150_000);
   const leader = await cluster.startNodes();
   const failing = await queue(request, 'mails', 12, { backoff_ms: [600_000] });
   for (const { receipt } of await failing.pull(12)) await failing.call('nack', { receipt, error: TRACEBACK });
@@ -198,7 +197,7 @@ test('in log format 4, errors are counted by kind, and handled by job, kind and 
   expect(await pull(9)).toHaveLength(3);
 });
 
-test('lanes show their shares and why they wait, and schedules their runs', async ({ cluster, dashboard, page, request }) => {
+test('lanes show their shares and why they wait, and schedules their runs', { tag: '@more' }, async ({ cluster, dashboard, page, request }) => {
   await cluster.startNodes();
   const { add, call, pull, path } = await queue(request, 'exports', 400, { lanes: 1 }, (at) => `${at % 2 ? 'acme' : 'initech'}.${at}`);
   const lane = (name: string, data: object) => request.put(`/api/groups/exports/workers/lanes/${name}`, { data, failOnStatusCode: true });

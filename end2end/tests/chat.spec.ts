@@ -99,7 +99,7 @@ async function enter(page: Page, field: string, text: string): Promise<void> {
   await page.getByPlaceholder(field).press('Enter');
 }
 
-test('two people talk through two gateways, until one of them is removed', async ({ guide, page: ada, context }, info) => {
+test('two people talk through two gateways, until one of them is removed', { tag: '@main' }, async ({ guide, page: ada, context }, info) => {
   const [{ cluster }, bob, second] = [guide, await context.newPage(), await guide.secondGateway()];
   const lines = ['Lunch at noon?', 'Yes, at the usual place.', 'See you there!'] as const;
   await guide.open(ada, 'ada', 0);
@@ -150,7 +150,7 @@ test('two people talk through two gateways, until one of them is removed', async
   await guide.open(bob, 'bob', 1);
 });
 
-test('a message without an answer is not sent again, and the dashboard counts users and refusals', async ({ guide, page, context }) => {
+test('a message without an answer is not sent again, and the dashboard counts users and refusals', { tag: '@more' }, async ({ guide, page, context }) => {
   const { cluster } = guide;
   const messages = Array.from({ length: 35 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
   await fetch(`${cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
@@ -186,7 +186,7 @@ test('a message without an answer is not sent again, and the dashboard counts us
   await expect(card.getByRole('row', { name: 'removed user' })).toContainText('2');
 });
 
-test('the page shows any data from any name, and why a message waits', async ({ guide, page }) => {
+test('the page shows any data from any name, and why a message waits', { tag: '@more' }, async ({ guide, page }) => {
   const values = [{ toString: 1 }, [{ toString: 1, valueOf: 1 }], null, false, 0, '', '<img src=x>'];
   const texts = values.map((value) => (typeof value === 'string' ? value : JSON.stringify(value)));
   let isFull = false;

@@ -173,7 +173,7 @@ test('a dead letter before the newest 100 has its state from the history', async
   }
 });
 
-test('clients are listed, and both ports can be followed and asked', async ({ cluster, dashboard, page }) => {
+test('clients are listed, and both ports can be followed and asked', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const { socket, lines } = await startWithNats(cluster);
   socket.write('SUB prices.* 2\r\n');
   spawn(WIBER, ['reply', '--config', cluster.config, 'quotes', '--command', 'tr a-z A-Z'], { stdio: 'ignore' });

@@ -8,7 +8,7 @@ const CONVO = 'dm:ada:bob';
 // The browser logs each refused connection while the gateway is down.
 test.use({ expectedConsole: [/net::ERR_CONNECTION_|WebSocket connection to .* failed/] });
 
-test('messages published during a gateway crash appear once and in order', async ({
+test('messages published during a gateway crash appear once and in order', { tag: '@main' }, async ({
   cluster,
   dashboard,
 }) => {
@@ -57,7 +57,7 @@ test.describe(() => {
   });
 });
 
-test('a message sent while the gateway is down is stored once after its restart', async ({ cluster, dashboard }) => {
+test('a message sent while the gateway is down is stored once after its restart', { tag: '@more' }, async ({ cluster, dashboard }) => {
   await cluster.startNodes();
   await dashboard.openConversation(CONVO, 'ada');
   await cluster.stopGateway('SIGKILL');

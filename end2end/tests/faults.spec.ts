@@ -27,7 +27,6 @@ test.describe('with --allow-faults', () => {
   test.use({ gatewayOptions: ['--allow-faults'] });
 
   test('every scenario does what it says, and loses nothing', async ({ cluster, dashboard, page }) => {
-    test.setTimeout(100_000);
     await cluster.startNodes();
     await dashboard.open('/faults');
     const publisher = new Publisher(cluster.url, 'steady');
@@ -103,7 +102,7 @@ test.describe('with --allow-faults', () => {
     expect(stored.slice(0, publisher.acknowledged.length)).toEqual(publisher.acknowledged);
   });
 
-  test('faults are forecast, injected by keyboard, saved and replayed', async ({ cluster, dashboard, page }) => {
+  test('faults are forecast, injected by keyboard, saved and replayed', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
     await cluster.startNodes();
     await dashboard.open('/faults');
     const { leader, one, other } = await roles(cluster);

@@ -6,7 +6,7 @@ import { expect, test } from '../fixtures/test.ts';
 
 const STEPS = ['received', 'forwarded', 'appended', 'replicated', 'flushed', 'committed', 'acknowledged', 'delivered'];
 
-test('a message is followed from publish to delivery, and missing steps are named', async ({ cluster, dashboard, page }) => {
+test('a message is followed from publish to delivery, and missing steps are named', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const leader = await cluster.startNodes();
   const [near, far] = cluster.ids.filter((id) => id !== leader) as [string, string];
   const publish = (topic: string, text: string) => ask(cluster.port(near), `PUB ${topic} ${text}`, /^(OK|ERR)/);
@@ -104,7 +104,7 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
   await expectGoodLooks(page, 'election-handover');
 });
 
-test('the role look follows a message without seeing its text', async ({ cluster, request }) => {
+test('the role look follows a message without seeing its text', { tag: '@more' }, async ({ cluster, request }) => {
   await cluster.startNodes();
   await cluster.publish('lobby', 'confidential');
   await cluster.stopGateway('SIGKILL');

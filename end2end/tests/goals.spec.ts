@@ -98,7 +98,7 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   }
 });
 
-test('a production gateway asks first, and refuses what its cluster cannot afford', async ({ cluster, dashboard, page, request }) => {
+test('a production gateway asks first, and refuses what its cluster cannot afford', { tag: '@more' }, async ({ cluster, dashboard, page, request }) => {
   const leader = await cluster.startNodes();
   const refusal = async (data: object) => (await (await request.post('/api/goals', { data })).json()).detail;
   await dashboard.open('/goals?scene=reads');

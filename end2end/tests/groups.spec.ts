@@ -114,7 +114,7 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
   await expect(dashboard.headline).toContainText('no such group');
 });
 
-test('a dead letter is published again exactly and once', async ({ cluster, dashboard, page, request, expectedConsole }) => {
+test('a dead letter is published again exactly and once', { tag: '@more' }, async ({ cluster, dashboard, page, request, expectedConsole }) => {
   const leader = await cluster.startNodes();
   await publish(request, 1, () => 'jobs');
   const bytes = Buffer.from([0, 255, 13, 10, 200]);

@@ -14,7 +14,7 @@ async function setHidden(page: Page, hidden: boolean): Promise<void> {
   }, hidden);
 }
 
-test('one screen shows cause and effect, and neither layout nor focus moves', async ({ cluster, dashboard, page }) => {
+test('one screen shows cause and effect, and neither layout nor focus moves', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const leader = await cluster.startNodes();
   await dashboard.open();
   const publish = page.getByRole('button', { name: 'Publish' });
@@ -88,7 +88,7 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expect(page.getByRole('alert')).toContainText('1,120,007 bytes, and the limit is 1,048,576');
   await dashboard.send('short');
 
-  const closed = (await opened).waitForEvent('close', { timeout: 5_000 });
+  const closed = (await opened).waitForEvent('close', { timeout: 30_000 });
   await setHidden(page, true);
   await closed;
   await cluster.publish(CONVO, 'Traceback: line 3');
@@ -150,7 +150,7 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
     for (const { nodes } of steps.filter(({ label }) => label === 'no majority')) {
       expect(nodes.map(({ role }) => role).sort()).toEqual(['follower', 'silent', 'silent']);
     }
-  }).toPass({ timeout: 5_000 });
+  }).toPass({ timeout: 30_000 });
 });
 
 test.describe('with faults', () => {

@@ -30,7 +30,6 @@ const region = (page: Page, name: string) => page.getByRole('region', { name, ex
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
 
 test('the page follows a job through a failure, its children and a signal', async ({ cluster, dashboard, page, request, expectedConsole }) => {
-  test.setTimeout(180_000);
   await cluster.startNodes();
   const [orders, parcels] = [await queue(request, 'orders'), await queue(request, 'parcels')];
   const headers = { 'content-type': 'application/json', tenant: 'secret-tenant' };

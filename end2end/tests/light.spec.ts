@@ -2,7 +2,7 @@
 import { codeBytes, setHidden, watchSockets } from '../fixtures/cost.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-test('the first page has at most 450 KB of code, compressed and immutable', async ({ cluster, dashboard, page }) => {
+test('the first page has at most 450 KB of code, compressed and immutable', { tag: '@main' }, async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   const served = ['.wasm', '.js'].map((end) => page.waitForResponse((response) => response.url().endsWith(end)));
   await dashboard.open();
@@ -14,7 +14,7 @@ test('the first page has at most 450 KB of code, compressed and immutable', asyn
   expect(await codeBytes(page)).toBeLessThanOrEqual(450 * 1024);
 });
 
-test('another page is downloaded when it is opened, also after a failure', async ({ dashboard, page, expectedConsole }) => {
+test('another page is downloaded when it is opened, also after a failure', { tag: '@more' }, async ({ dashboard, page, expectedConsole }) => {
   expectedConsole.push(/Failed to fetch|ERR_FAILED/);
   const go = (name: string) => page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name, exact: true }).click();
   await dashboard.open();

@@ -6,7 +6,6 @@ import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 test('a partition dooms entries, and healing replaces them', async ({ cluster, dashboard, page, request }) => {
-  test.setTimeout(90_000);
   await cluster.stopGateway('SIGTERM');
   cluster.useFiveNodes();
   cluster.environment.WIBER_FAULTS_KEY = 'the key of ./dev run';

@@ -2,7 +2,7 @@
 import { ADMIN } from '../fixtures/admin.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-test('a node can be added and removed from the page', async ({ cluster, dashboard }) => {
+test('a node can be added and removed from the page', { tag: '@more' }, async ({ cluster, dashboard }) => {
   await cluster.startNodes();
   await dashboard.open();
   await expect(dashboard.headline).toContainText('3 of 3 alive');
@@ -11,7 +11,7 @@ test('a node can be added and removed from the page', async ({ cluster, dashboar
   await expect(dashboard.addMemberForm.getByRole('status')).toContainText('Waiting for n4 to join');
 
   const n4 = cluster.startExtraNode();
-  await dashboard.expectStanding('n4', 'follower', 15_000);
+  await dashboard.expectStanding('n4', 'follower');
   await expect(dashboard.headline).toContainText('4 of 4 alive');
   await expect(dashboard.addMemberForm.getByRole('button', { name: 'Add' })).toBeVisible();
 
@@ -30,7 +30,7 @@ test('a node can take the place of a dead member', async ({ cluster, dashboard }
   cluster.startExtraNode();
   await dashboard.openMembers();
   await dashboard.addMember('n4', dead);
-  await dashboard.expectStanding('n4', 'follower', 15_000);
+  await dashboard.expectStanding('n4', 'follower');
   await expect(dashboard.headline).toContainText('3 of 3 alive');
 });
 

@@ -19,7 +19,7 @@ function seat(page: Page, name = 'First person') {
   };
 }
 
-test('two people talk side by side on five nodes, through a failover and an outage', async ({ cluster, dashboard, page, expectedConsole }) => {
+test('two people talk side by side on five nodes, through a failover and an outage', { tag: '@main' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/status of 503/);
   await cluster.stopGateway('SIGTERM');
   cluster.useFiveNodes();
@@ -83,7 +83,7 @@ test('two people talk side by side on five nodes, through a failover and an outa
   await expect(page).toHaveURL(/timeline/);
 });
 
-test('on a phone, a draft stays, only what is in sight is read, and leaving a pending message asks', async ({ cluster, dashboard, page, expectedConsole }) => {
+test('on a phone, a draft stays, only what is in sight is read, and leaving a pending message asks', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/ERR_FAILED/);
   await cluster.startNodes();
   await page.setViewportSize({ width: 375, height: 667 });
@@ -143,7 +143,7 @@ test('a reader scrolls back to the first message, and finds every conversation',
   await expect(bob.messages.last()).toContainText('unseen');
 });
 
-test('the role look sees who has unread messages, and no text', async ({ cluster, dashboard, page }) => {
+test('the role look sees who has unread messages, and no text', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await cluster.publish('dm:ada:bob', 'ada: our secret');
   const url = cluster.url.replace('127.0.0.1', 'wiber.localhost');

@@ -42,7 +42,7 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   await expect(page.locator('main')).not.toContainText('No leader answers');
 });
 
-test('a consumer is moved and deleted like a group, and says what it gave up on', async ({ cluster, dashboard, page, expectedConsole }) => {
+test('a consumer is moved and deleted like a group, and says what it gave up on', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   // Allow a 404: the page may request the jobs before it learns that the consumer is deleted.
   expectedConsole.push(/status of 404/);
   const { ask, addStream } = await startWithNats(cluster);

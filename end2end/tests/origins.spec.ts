@@ -6,7 +6,7 @@ import { expect, test } from '../fixtures/test.ts';
 const MANUAL = readFileSync(new URL('../../docs/security.md', import.meta.url), 'utf8');
 const EXAMPLE = /```js\n([^]*?)```/.exec(MANUAL)?.[1];
 
-test('an allowed origin chats in three ways and resumes, and another one gets nothing', async ({ cluster, context }) => {
+test('an allowed origin chats in three ways and resumes, and another one gets nothing', { tag: '@more' }, async ({ cluster, context }) => {
   const allowed = `http://localhost:${cluster.ports.proxy}`;
   await cluster.stopGateway('SIGKILL');
   await cluster.startGateway(['--allow-origin', allowed]);

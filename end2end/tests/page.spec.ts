@@ -39,7 +39,7 @@ test('the footer names the commit that the three programs name', async ({ cluste
 test.describe('without JavaScript', () => {
   test.use({ javaScriptEnabled: false });
 
-  test('the page shows the cluster and the conversation, and its forms work', async ({ cluster, page }) => {
+  test('the page shows the cluster and the conversation, and its forms work', { tag: '@more' }, async ({ cluster, page }) => {
     const dashboard = new Dashboard(page);
     await page.goto('/');
     await expect(dashboard.headline).toHaveText(/^Three nodes, none of them running/);
@@ -119,7 +119,7 @@ test('every page of a stopped cluster is accessible and fits a window of 360 px'
   }
 });
 
-test('every page of a running cluster is accessible and fits every window', async ({ cluster, dashboard, page, expectedConsole }) => {
+test('every page of a running cluster is accessible and fits every window', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   // Allow a 404, because the test opens a consumer group that does not exist.
   expectedConsole.push(/status of 404/);
   await cluster.startNodes();

@@ -20,7 +20,7 @@ const readsForwards = (element: Locator, words: string) =>
     return first! < second!;
   }, words);
 
-test('queues are found from the first page, and their jobs and schedules are steered', async ({ cluster, dashboard, page, request, expectedConsole }) => {
+test('queues are found from the first page, and their jobs and schedules are steered', { tag: '@more' }, async ({ cluster, dashboard, page, request, expectedConsole }) => {
   test.slow();
   const port = cluster.port(await cluster.startNodes());
   const post = async (path: string, data: object = {}) => (await request.post(`/api/${path}`, { data, failOnStatusCode: true })).json();

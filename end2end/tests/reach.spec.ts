@@ -67,7 +67,7 @@ for (const [name, location] of [
   });
 }
 
-test('a user logs in, learns what the role forbids, and logs out', async ({ cluster, dashboard, page, expectedConsole }) => {
+test('a user logs in, learns what the role forbids, and logs out', { tag: '@main' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/status of 40[13]/);
   await page.goto(await behindNginx(cluster, '/', NGINX_EXAMPLE.replace('location /wiber/', 'location /')));
   const logIn = async (token: string) => {

@@ -46,10 +46,10 @@ test('a replay shows every view of the live page, in order, and asks the cluster
   const watching = await watchViews(page);
   await dashboard.send('before');
   await dashboard.act(leader, 'kill');
-  await dashboard.expectLeaderWithin(20_000, { leaderAmong: cluster.ids.filter((id) => id !== leader) });
+  await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((id) => id !== leader) });
   await dashboard.send('after');
   await dashboard.act(leader, 'start');
-  await dashboard.expectStanding(leader, 'follower', 20_000);
+  await dashboard.expectStanding(leader, 'follower');
   const live = await watching.evaluate((stop) => stop());
   expect(live.length).toBeGreaterThan(4);
 
@@ -118,7 +118,7 @@ test('a replay shows every view of the live page, in order, and asks the cluster
   await expect(dashboard.headline).toContainText('3 of 3 alive');
 });
 
-test('the timeline rewinds, and a saved stretch opens with no node running', async ({ cluster, dashboard, page }) => {
+test('the timeline rewinds, and a saved stretch opens with no node running', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const player = new Player(page);
   await dashboard.open('/timeline');
   await cluster.startNodes();
@@ -206,7 +206,7 @@ test('each lesson ends in harm only with its rule broken', async ({ dashboard, p
   }
 });
 
-test('the texts of a file stay text', async ({ dashboard, page, request }) => {
+test('the texts of a file stay text', { tag: '@more' }, async ({ dashboard, page, request }) => {
   const [player, tag] = [new Player(page), '"><u id=tag>'];
   const inJson = JSON.stringify(tag).slice(1, -1);
   const file = await (await request.get('/recordings/majority-intact.wiber')).body();

@@ -5,7 +5,7 @@ import { expect, test } from '../fixtures/test.ts';
 /** Removes colour sequences. */
 const plain = (text: string) => text.replace(/\x1b\[[0-9;]*m/g, '');
 
-test('each terminal shows the old and the new output of its own node', async ({ cluster, dashboard }) => {
+test('each terminal shows the old and the new output of its own node', { tag: '@main' }, async ({ cluster, dashboard }) => {
   const leader = await cluster.startNodes();
   await dashboard.open('/terminals');
   for (const id of cluster.ids) {
@@ -27,7 +27,7 @@ test('each terminal shows the old and the new output of its own node', async ({ 
   // The new leader reports its election on its console.
   await dashboard.open('/');
   await dashboard.act(leader, 'kill');
-  await dashboard.expectLeaderWithin(5_000, { leaderAmong: cluster.ids.filter((one) => one !== leader) });
+  await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((one) => one !== leader) });
   const next = (await dashboard.standing('leader').getAttribute('data-node'))!;
   await dashboard.page.locator('[data-dock="terminals"]').scrollIntoViewIfNeeded();
   await expect(dashboard.terminal(next)).toContainText(/leader/i);

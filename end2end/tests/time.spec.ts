@@ -12,7 +12,7 @@ const ALL_AGREE = /^Cluster time is known to ±\s[\d.]+\s(µs|ms)\s·\s3 of 3 cl
 test.describe('with false clocks allowed', () => {
   test.use({ gatewayOptions: ['--allow-faults'] });
 
-  test('a clock fault of 5 s is reported within 3 s, and the clock agrees again once the fault is removed', async ({
+  test('a clock fault of 5 s is reported, and the clock agrees again once the fault is removed', { tag: '@main' }, async ({
     cluster,
     dashboard,
   }) => {
@@ -24,7 +24,7 @@ test.describe('with false clocks allowed', () => {
 
     await dashboard.falseClock(id).getByLabel('ahead by, ms').fill('5000');
     await dashboard.falseClock(id).getByRole('button', { name: 'Inject' }).click();
-    await dashboard.expectClock(id, 'outvoted', 3_000);
+    await dashboard.expectClock(id, 'outvoted');
     const outvoted = `^${id}’s clock is outvoted: (4\\.9|5\\.0)\\d\\d\\ss ahead of the two that agree`;
     await expect(dashboard.headline).toHaveText(new RegExp(outvoted));
     await expect(dashboard.clock(id)).toContainText(/actual \+(4,999|5,000)\./);

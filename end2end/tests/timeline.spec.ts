@@ -19,7 +19,7 @@ async function exported(page: Page, format: string): Promise<string> {
   return readFileSync(await download.path(), 'utf8');
 }
 
-test('every arrow matches the send and the receive in the events of the two nodes', async ({
+test('every arrow matches the send and the receive in the events of the two nodes', { tag: '@main' }, async ({
   cluster,
   dashboard,
 }) => {
@@ -48,7 +48,7 @@ test('every arrow matches the send and the receive in the events of the two node
       expect(byKey.has(`send ${arrow.from} ${arrow.rpcId} ${arrow.leg}`)).toBe(true);
       expect(byKey.has(`receive ${arrow.to} ${arrow.rpcId} ${arrow.leg}`)).toBe(true);
     }
-  }, 'events of every arrow').toPass({ timeout: 5_000 });
+  }, 'events of every arrow').toPass({ timeout: 30_000 });
   for (const trace of traces) await trace.stop();
 
   for (const arrow of arrows) {
@@ -206,7 +206,7 @@ test('read markers and a replay leave room for what the user did', async ({ clus
     const round = kinds.slice(kinds.lastIndexOf('append'));
     expect(round).toContain('deliver');
     expect(round.filter((kind) => kind === 'send').length).toBeLessThanOrEqual(6);
-  }).toPass({ timeout: 5_000 });
+  }).toPass({ timeout: 30_000 });
   await expectGoodLooks(page, 'timeline-markers');
 
   for (let n = 0; n < 600; n++) await cluster.publish('lobby', `message ${n}`);

@@ -45,7 +45,7 @@ function parts(page: Page) {
   };
 }
 
-test('the list shows every message of a pause if they fit', async ({ cluster, dashboard, page }) => {
+test('the list shows every message of a pause if they fit', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   const { expectOffsets, tail, press } = parts(page);
   await cluster.startNodes();
   await publish(cluster, orders(1, 30));

@@ -60,7 +60,7 @@ test('in 60 looks under load, no report contradicts another', async ({ cluster }
   expect(commits.size, 'different moments: a view that stands still is consistent, too').toBeGreaterThan(15);
 });
 
-test('a frozen leader is never a second leader, and the page says why it was replaced', async ({ cluster, dashboard, page }) => {
+test('a frozen leader is never a second leader, and the page says why it was replaced', { tag: '@more' }, async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await dashboard.open();
   await expect.poll(() => story(page)).toMatch(/asks for votes in term 1: the first election of a new cluster/);

@@ -9,7 +9,6 @@ const expect = expectSoon.configure({ timeout: 30_000 });
 test.use({ timezoneId: 'UTC' });
 
 test('workers lead to their jobs, and slow jobs to their deploy', async ({ cluster, dashboard, page, request, expectedConsole }) => {
-  test.setTimeout(150_000);
   const leader = await cluster.startNodes();
   const post = async (path: string, data: object) => (await request.post(path, { data, failOnStatusCode: true })).json();
   const link = (name: string) => page.getByRole('link', { name, exact: true }).first();
