@@ -18,7 +18,8 @@ test_lints() {
       check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
   fi
   step clippy "Lints, native" clippy
-  step clippy-wasm "Lints, wasm" clippy -p wiber-frontend --target wasm32-unknown-unknown
+  # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
+  step clippy-wasm "Lints, wasm" clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
 }
 
 clippy() {

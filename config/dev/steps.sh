@@ -73,17 +73,22 @@ idly() { nice -n 19 "$@"; }
 
 begin() { mkdir -p "$logs"; rm -f "$logs/timings" "$logs"/*.time; }
 
-# Prints the time of each step, and then the result lines of the test runners.
+# Prints the time of each step, and then the number of tests that have passed.
 finish() {
-  local log
+  local name
   say "Time per step"
   printf '%8s %11s\n' wall processor
   cat "$logs/timings"
   awk '$2 == "s" { sum += $3 } END { printf "%18d s  all steps\n", sum }' "$logs/timings"
-  for log in rust slow-rust sim simulation seeds wasm readme browser slow-browser libraries slow-libraries; do
-    grep -q " $log " "$logs/timings" || continue
-    say "Results: $log"
-    sed $'s/\x1b\\[[0-9;]*m//g' "$logs/$log.log" |
-      grep -E '^ +Summary |^wasm: |^test result: .* [1-9][0-9]* (passed|failed)|^ *[0-9]+ (passed|failed|flaky|skipped|did not run)|^[0-9]+ seeds from|^the time was over' || true
-  done
+  for name in $(awk '$2 == "s" && !seen[$5]++ { print $5 }' "$logs/timings"); do cat "$logs/$name.log"; done | count_tests
+}
+
+# Adds up the closing lines of nextest, cargo, Playwright, pytest, Node and the wasm tests.
+count_tests() {
+  sed $'s/\x1b\\[[0-9;]*m//g' | awk '
+    /^ +Summary |^test result: |^wasm: |^ *[0-9]+ (passed|failed)/ {
+      for (i = 2; i <= NF; i++) if ($i ~ /^(passed|failed)/) count[substr($i, 1, 4)] += $(i - 1)
+    }
+    /^(#|ℹ) (pass|fail) [0-9]+$/ { count[$2] += $3 }
+    END { if (count["pass"] + count["fail"]) printf "\n%d passed, %d failed\n", count["pass"], count["fail"] }'
 }

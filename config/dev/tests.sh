@@ -3,17 +3,25 @@
 # `test_a_b`.
 
 # The parts that `--all` runs in addition to `main`.
-further_parts="lints simulation lessons slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
+further_parts="lints more simulation lessons slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
 # Each of these parts runs the tests of one component, for a developer who works on it. The other parts already include
 # these tests.
 component_parts="node gateway page libraries"
+# `main` runs the unit tests, and the integration tests of these targets.
+main_targets=$(printf -- '--test %s ' node gateway cli client storage layout)
+# `more` runs the other targets. Compiling the simulation alone takes minutes.
+more_targets="--bins $(printf -- '--test %s ' sim time suite)"
+# A Rust test moves from `main` to `more` if its name contains any of these strings.
+more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_disk random:: random_logs_ liveness:: restores::
+  index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
+  $(printf 'released::format_%s:: ' 1 2 3 4)"
 # A Rust test belongs to the part `slow-rust` if its name contains any of these strings.
 slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
 # These tests of node/lab/sim are left out of every part of the test suite except `simulation`.
 slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
-# The files in end2end/tests and node/sdk/tests that belong to `main`.
-main_browser="(chat|conversation|failover|follow|job|light|members|messages|nodes|origins|reach|terminals|time|timeline)[.]spec"
-main_python="test_people.py test_scenarios.py test_python.py test_jobs.py test_tasks.py test_calls.py"
+# The files in node/sdk/tests that belong to `main` and to `slow-libraries`. `more` has the others.
+main_python="test_people.py test_app_port.py test_python.py test_tasks.py"
+slow_python="test_manual.py test_django.py"
 # A cargo option that makes the Raft engine validate its whole state at every access. `./dev run` does not use it,
 # because the node would lose a sixth of its speed.
 validated="--config profile.dev.package.validit.debug-assertions=true"
@@ -35,20 +43,30 @@ run_tests() {
   finish
 }
 
-# Runs several steps at once, because tests with real processes spend most of their time waiting.
 test_main() {
   need_chromium
-  # Run this test before the background build starts: it calls `./dev run`, which would wait for any other build.
-  step readme "Following the README" playwright_project readme
-  ahead build idly cargo test $locked --no-run
-  step browser "Browser tests of the main ways" playwright_project browser --grep "$main_browser"
-  await build "Building the Rust tests"
   need_schemathesis
-  ahead sim idly "$programs/wiber-sim" --seeds 12
-  ahead rust rust_tests --tests "$(printf -- '--skip %s ' $slow_rust $slow_simulation)"
-  main_libraries
-  await rust "Unit and integration tests (their progress is in target/dev/rust.log)"
+  step unit "Unit tests" rust_tests --lib "$(skipping $more_rust $slow_rust)"
+  # These tests spend most of their time waiting.
+  ahead typescript typescript_tests
+  step rust "Tests with real nodes and gateways" rust_tests "$main_targets" "$(skipping $more_rust $slow_rust)"
+  await typescript "Testing the TypeScript library"
+  main_python_tests
+  step browser "The README and the main ways, in a browser" playwright_project readme --project=browser --grep @main
+}
+
+test_more() {
+  need_chromium
+  need_schemathesis
+  ahead build idly cargo test $locked --no-run $more_targets
+  step more-browser "The other pages, in a browser" browser_tests --grep @more
+  await build "Building the simulation"
+  ahead sim "$programs/wiber-sim" --seeds 12
+  step long-rust "The long Rust tests" rust_tests "--lib $main_targets" "$more_rust $(skipping $slow_rust)"
+  step lab "Tests of simulated clusters and clocks, and of the measuring suite" \
+    rust_tests "$more_targets" "$(skipping $slow_rust $slow_simulation)"
   await sim "Simulating 12 clusters"
+  more_libraries
 }
 
 test_slow_rust() {
@@ -68,7 +86,7 @@ test_lessons() {
 
 test_slow_browser() {
   need_chromium
-  step slow-browser "The other browser tests" browser_tests --grep-invert "$main_browser"
+  step slow-browser "The other browser tests" browser_tests --grep-invert '@main|@more'
 }
 
 test_wasm() {
@@ -91,8 +109,7 @@ test_slow_libraries() {
   need_django
   need_library_tools
   step format-4 "Testing the TypeScript library with log format 4" typescript_tests WIBER_MAX_LOG_FORMAT=4
-  step slow-libraries "The other tests of the libraries, and the examples of the manual" \
-    python_tests node/sdk/tests "$(printf -- '--ignore=node/sdk/tests/%s ' $main_python)"
+  step slow-libraries "Django, and the examples of the manual" python_tests "$(printf 'node/sdk/tests/%s ' $slow_python)"
 }
 
 test_site() {
@@ -155,17 +172,25 @@ test_page() {
 }
 
 test_libraries() {
-  step driver "Building the Rust library's driver" cargo build $locked --example scenario-driver
-  main_libraries
+  step typescript "Testing the TypeScript library" typescript_tests
+  main_python_tests
+  more_libraries
   test_slow_libraries
   test_site
 }
 
-main_libraries() {
-  step typescript "Testing the TypeScript library" typescript_tests
+main_python_tests() {
   can_use_python "the tests of the Python library" || return 0
   need_library_tools
-  step libraries "Testing the Python library, and all three libraries under faults" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
+  step python "Testing the Python library" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
+}
+
+more_libraries() {
+  can_use_python "the tests of the libraries under faults" || return 0
+  need_library_tools
+  step driver "Building the Rust library's driver" cargo build $locked --example scenario-driver
+  step libraries "Testing workers, and all three libraries under faults" \
+    python_tests node/sdk/tests "$(printf -- '--ignore=node/sdk/tests/%s ' $main_python $slow_python)"
 }
 
 # can_use_python WHAT: if Python is missing, prints that WHAT is skipped and fails. Always succeeds in CI, so that CI
@@ -184,6 +209,8 @@ need_packages() {
   has_packages=1
 }
 
+skipping() { printf -- '--skip %s ' "$@"; }
+
 # rust_tests TARGETS [FILTERS]: TARGETS are options of cargo, and FILTERS go to the tests.
 rust_tests() {
   # The tests of full disks are marked as ignored, because they need mount namespaces. The other ignored tests need a
@@ -195,7 +222,18 @@ rust_tests() {
     ignored=""
   fi
   if has cargo-nextest; then runner="cargo nextest run --config-file config/nextest.toml"; fi
-  RUST_TEST_THREADS=6 $runner $locked $1 -- $ignored ${2:-}
+  RUST_TEST_THREADS=6 $runner $locked $1 -- $ignored ${2:-} 2>&1 | count_passes
+}
+
+# Replaces a test runner's line for each passed test by one line for every 50 tests.
+count_passes() {
+  local line passed=0
+  while IFS= read -r line; do
+    case $line in
+      *" PASS ["* | "test "*" ... ok") [ $((++passed % 50)) != 0 ] || echo "    $passed tests have passed so far" ;;
+      *) printf '%s\n' "$line" ;;
+    esac
+  done
 }
 
 # typescript_tests [VARIABLES]
@@ -204,7 +242,11 @@ typescript_tests() {
 }
 
 # python_tests FILES [OPTIONS]
-python_tests() { pytest --quiet -p no:cacheprovider --numprocesses 5 $1 ${2:-}; }
+python_tests() {
+  # The tests start hundreds of programs, and each would compile the library again.
+  python3 -m compileall -q --invalidation-mode checked-hash node/sdk/python/wiber && build_typescript &&
+    pytest --quiet -p no:cacheprovider --numprocesses 5 $1 ${2:-}
+}
 
 playwright_project() { (cd end2end && playwright test "--project=$1" "${@:2}"); }
 
@@ -236,7 +278,7 @@ e2e() {
   begin
   build_programs
   need_npm
-  need_chromium
+  need_chromium "$@"
   need_test_programs
   step browser "Browser tests" browser_tests "$@"
   finish

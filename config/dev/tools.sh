@@ -197,21 +197,20 @@ find_chromium() {
   return 1
 }
 
+# need_chromium [PLAYWRIGHT-ARGS]: on Debian, prefers the headless shell to an installed browser, unless the tests are to
+# open a window. The shell takes at least a fifth less processor time.
 need_chromium() {
   local unpacked=$tools/chromium/chromium
-  if ! WIBER_CHROMIUM=$(find_chromium); then
-    if is_debian; then
-      [ -x "$unpacked" ] || step chromium "Unpacking Debian's Chromium into $tools" unpack_chromium "${unpacked%/*}"
-      WIBER_CHROMIUM=$unpacked
-    else
-      step chromium "Installing Playwright's Chromium" playwright_chromium
-    fi
+  if [ -z "${WIBER_CHROMIUM:-}" ] && is_debian && [[ ! $* =~ --(headed|debug|ui) ]]; then
+    [ -x "$unpacked" ] || step chromium "Unpacking Debian's Chromium into $tools" unpack_chromium "${unpacked%/*}"
+    WIBER_CHROMIUM=$unpacked
+  elif ! WIBER_CHROMIUM=$(find_chromium); then
+    step chromium "Installing Playwright's Chromium" playwright_chromium
   fi
   export WIBER_CHROMIUM
 }
 
-# Unpacks Chromium and the libraries that this machine lacks, without needing root. Uses the headless shell, which takes
-# 40 % less processor time than the full browser for the same tests.
+# Unpacks Chromium's headless shell and the libraries that this machine lacks, without needing root.
 unpack_chromium() {
   local home=$1 package libraries
   local apt=(apt-get -qq -o "Dir::State::Lists=$home/apt/lists" -o "Dir::Cache=$home/apt" -o Debug::NoLocking=1 -o "APT::Sandbox::User=$(id -un)")
