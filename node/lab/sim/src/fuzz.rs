@@ -202,7 +202,7 @@ fn split_randomly(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
 }
 
 /// Returns the number of answers that a node must send if it receives `bytes` on a new connection.
-pub fn expected_answer_count(bytes: &[u8]) -> usize {
+fn expected_answer_count(bytes: &[u8]) -> usize {
     let (mut rest, mut owed, mut is_first) = (bytes, 0, true);
     // The number of commands that remain in the current batch.
     let mut parts = 0;
@@ -282,5 +282,34 @@ fn after_command<'a>(line: &[u8], rest: &'a [u8], parts: &mut usize) -> AfterLin
         },
         ["QUIT"] | ["PUBLISH" | "BATCH", ..] => AfterLine::Ends,
         _ => AfterLine::Goes(rest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_counted_by_their_framing() {
+        for (bytes, owed) in [
+            (&b""[..], 0),
+            (b"PING\nPING\r\nPING", 2),
+            (b"\n\n", 2),
+            (b"QUIT\nPING\n", 1),
+            (b"QUIT now\nPING\n", 2),
+            (b"GET / HTTP/1.1\nPING\n", 0),
+            (b"PING\nGET / HTTP/1.1\n", 2),
+            (b"PUBLISH t 5\nPING\n\nPING\n", 2),
+            (b"PUBLISH t 5\nPI", 0),
+            (b"PUBLISH t 5 --id\nPI", 1),
+            (b"PUBLISH t 9999999\nPING\n", 1),
+            (b"BATCH 1\nPUBLISH t 1\nx\nPING\nPING\n", 4),
+            (b"BATCH 2\nPUBLISH t 1\nx\nPING\nPING\n", 3),
+            (b"BATCH 0\nPING\n", 1),
+            (b"PUBLISH t\nPING\n", 1),
+            (b"PUBLISH t 1\nx\rPING\n", 2),
+        ] {
+            assert_eq!(expected_answer_count(bytes), owed, "{}", bytes.escape_ascii());
+        }
     }
 }

@@ -21,7 +21,7 @@ mod firewall;
 pub mod full_disk;
 mod full_queue;
 mod full_work_queue;
-pub mod fuzz;
+mod fuzz;
 pub mod host;
 mod hung_disk;
 mod members;

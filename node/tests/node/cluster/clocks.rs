@@ -134,7 +134,7 @@ fn corrected_timestamps_of_different_nodes_can_be_compared() {
 }
 
 #[test]
-fn all_nodes_report_a_clock_that_is_five_seconds_wrong_within_three_seconds() {
+fn all_nodes_report_a_clock_that_is_five_seconds_wrong() {
     let cluster = start_with_wrong_clocks();
     let (code, body) = inject_clock_fault(&cluster, 2, &json!({"skew_ms": 5_000}));
     assert_eq!(code, 200, "{body}");
@@ -145,7 +145,7 @@ fn all_nodes_report_a_clock_that_is_five_seconds_wrong_within_three_seconds() {
             .iter()
             .any(|one| one["id"] == "n3" && number(&one["off_ms"]) > 4_500.0)
     };
-    wait_for("all nodes report n3's clock", Duration::from_secs(3), || {
+    wait_for("all nodes report n3's clock", TIMEOUT, || {
         (0..3).all(reported).then_some(())
     });
     // The clocks of n1 and n2 agree and form a majority. So all nodes are synchronised to cluster time, even n3, whose

@@ -1,7 +1,7 @@
 //! Tests nodes that are suspended, hang or have no majority. Such a node must answer every request, and must not
 //! present stale data as current.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -213,54 +213,4 @@ fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old
     let is_right =
         answer == format!("OK subscribed t {}", RECORDS + 1) || answer.starts_with("ERR unavailable");
     assert!(is_right, "{answer}");
-}
-
-/// A follower has forwarded messages to a leader that now hangs. These unanswered messages must not delay the new
-/// messages that the follower forwards to the next leader.
-#[test]
-fn a_hung_leader_does_not_delay_messages_to_the_next_leader() {
-    let cluster = Cluster::start(3);
-    let old = cluster.wait_for_leader();
-    let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
-    let mut stuck: Vec<_> = others
-        .iter()
-        .flat_map(|at| (0..24).map(|_| cluster.conn(*at)))
-        .collect();
-    cluster.signal(old, Signal::STOP);
-    for (at, conn) in stuck.iter_mut().enumerate() {
-        conn.send(format!("PUB t --id stuck-{at} hello\n"));
-        // This short sleep makes the follower forward each message alone and not in a batch.
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    let new = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
-    let follower = others.into_iter().find(|at| *at != new).expect("a follower");
-    let asked = Instant::now();
-    let answer = cluster.conn(follower).ask("PUB t --id m-1 hello");
-    assert_eq!(answer, "OK REDIRECTED m-1");
-    assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
-    cluster.signal(old, Signal::CONT);
-    for conn in &mut stuck {
-        let answer = conn.line();
-        assert!(
-            answer.starts_with("OK ") || answer.starts_with("ERR "),
-            "every command is answered: {answer}"
-        );
-    }
-}
-
-/// A new subscription must be answered quickly, even if no majority can confirm which record is the newest.
-#[test]
-fn a_subscription_without_a_majority_is_answered_within_a_second() {
-    let mut cluster = Cluster::start(3);
-    let left = cluster.wait_for_leader();
-    for at in (0..3).filter(|at| *at != left) {
-        cluster.kill(at);
-    }
-    for command in ["SUB t", "SUBSCRIBE t"] {
-        let mut conn = cluster.conn(left);
-        let asked = Instant::now();
-        let answer = conn.ask(command);
-        assert!(answer.starts_with("OK subscribed t"), "{answer}");
-        assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
-    }
 }

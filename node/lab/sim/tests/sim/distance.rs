@@ -25,7 +25,7 @@ pub(crate) async fn until(mut holds: impl FnMut() -> bool, longest: Duration) ->
 }
 
 /// Returns the leader of the highest term and that term.
-fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
+pub(crate) fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
     let leading = |replica: &Replica| match replica.followed_leader() {
         Leader::Own { term } => Some(term),
         _ => None,
@@ -135,25 +135,6 @@ fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
                 );
             }
             publish(cluster, 0).await.expect("it is acknowledged");
-        });
-        assert_eq!(outcome.failure, None, "seed {seed}");
-    }
-}
-
-/// A node that was itself paused waits longer before it suspects the leader. This extra wait must not delay the
-/// replacement of a leader that really fails.
-#[test]
-fn a_paused_leader_is_replaced_within_a_second() {
-    for seed in 0..SEEDS {
-        let outcome = with_healthy_cluster(seed, 3, async |cluster| {
-            assert!(until(|| leader(cluster).is_some(), Duration::from_secs(5)).await);
-            sleep(Duration::from_secs(3)).await;
-            let (old, term) = leader(cluster).expect("a leader");
-            let process = cluster.hosts[old].process().expect("a running node");
-            process.pause();
-            let is_replaced = || leader(cluster).is_some_and(|(_, now)| now > term);
-            assert!(until(is_replaced, Duration::from_secs(1)).await, "seed {seed}");
-            process.resume();
         });
         assert_eq!(outcome.failure, None, "seed {seed}");
     }

@@ -7,7 +7,6 @@ use std::fs;
 
 use wiber_sim::{
     count::Count,
-    fuzz::expected_answer_count,
     run::{catch_panics, fuzz},
 };
 
@@ -47,28 +46,4 @@ fn every_command_in_any_bytes_is_answered_once() {
             });
         }
     });
-}
-
-#[test]
-fn commands_are_counted_by_their_framing() {
-    for (bytes, owed) in [
-        (&b""[..], 0),
-        (b"PING\nPING\r\nPING", 2),
-        (b"\n\n", 2),
-        (b"QUIT\nPING\n", 1),
-        (b"QUIT now\nPING\n", 2),
-        (b"GET / HTTP/1.1\nPING\n", 0),
-        (b"PING\nGET / HTTP/1.1\n", 2),
-        (b"PUBLISH t 5\nPING\n\nPING\n", 2),
-        (b"PUBLISH t 5\nPI", 0),
-        (b"PUBLISH t 5 --id\nPI", 1),
-        (b"PUBLISH t 9999999\nPING\n", 1),
-        (b"BATCH 1\nPUBLISH t 1\nx\nPING\nPING\n", 4),
-        (b"BATCH 2\nPUBLISH t 1\nx\nPING\nPING\n", 3),
-        (b"BATCH 0\nPING\n", 1),
-        (b"PUBLISH t\nPING\n", 1),
-        (b"PUBLISH t 1\nx\rPING\n", 2),
-    ] {
-        assert_eq!(expected_answer_count(bytes), owed, "{}", bytes.escape_ascii());
-    }
 }

@@ -4,6 +4,7 @@ mod assertions;
 mod conversations;
 mod costs;
 mod cuts;
+mod deadlines;
 mod determinism;
 mod distance;
 mod filling;
