@@ -1,5 +1,5 @@
-// Configuration of the browser tests. They use an installed Chromium if there is one, and keep the traces of failed
-// tests.
+// Configuration of the browser tests. They use the Chromium that `./dev` has chosen, or else an installed one, and keep
+// the traces of failed tests.
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig } from '@playwright/test';

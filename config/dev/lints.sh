@@ -8,6 +8,14 @@ check() {
 }
 
 test_lints() {
+  need_rust
+  need_component rustfmt fmt
+  need_component clippy clippy
+  need_wasm_target
+  # Run these beside the other lints, which use only one processor.
+  ahead clippy clippy
+  # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
+  ahead wasm_clippy clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
   check_without_compiling
   if can_use_python "the lints of Python and of the libraries"; then
     need_library_tools
@@ -17,9 +25,8 @@ test_lints() {
     step python-lint "Lints and types of the other tests in Python" \
       check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
   fi
-  step clippy "Lints, native" clippy
-  # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
-  step clippy-wasm "Lints, wasm" clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
+  await wasm_clippy "Lints, wasm"
+  await clippy "Lints, native (their progress is in target/dev/clippy.log)"
 }
 
 clippy() {
@@ -28,10 +35,6 @@ clippy() {
 }
 
 check_without_compiling() {
-  need_rust
-  need_component rustfmt fmt
-  need_component clippy clippy
-  need_wasm_target
   need_npm
   step fmt "Formatting" cargo fmt --all --check
   step tsc "Types of the browser tests" tsc --noEmit --project end2end

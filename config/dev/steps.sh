@@ -4,6 +4,7 @@
 
 logs=$root/target/dev
 not_awaited=""
+passed_tests=0
 
 say() { printf '\n==> %s\n' "$*"; }
 
@@ -35,6 +36,7 @@ step() {
   mkdir -p "$logs"
   say "$what"
   recorded "$name" "$@" | tee "$logs/$name.log" || die "this failed: $what (log: target/dev/$name.log)"
+  add_passed_tests "$name"
 }
 
 # ahead NAME COMMAND...: starts a step in the background. `await NAME WHAT` waits for it and shows its output.
@@ -57,6 +59,7 @@ await() {
   not_awaited=${not_awaited/ $1/}
   cat "$logs/$1.log"
   [ "$status" = 0 ] || die "this failed: $2 (log: target/dev/$1.log)"
+  add_passed_tests "$1"
 }
 
 end_ahead() {
@@ -75,20 +78,19 @@ begin() { mkdir -p "$logs"; rm -f "$logs/timings" "$logs"/*.time; }
 
 # Prints the time of each step, and then the number of tests that have passed.
 finish() {
-  local name
   say "Time per step"
   printf '%8s %11s\n' wall processor
   cat "$logs/timings"
   awk '$2 == "s" { sum += $3 } END { printf "%18d s  all steps\n", sum }' "$logs/timings"
-  for name in $(awk '$2 == "s" && !seen[$5]++ { print $5 }' "$logs/timings"); do cat "$logs/$name.log"; done | count_tests
+  # A failed test would have ended the run at its step.
+  [ "$passed_tests" = 0 ] || printf '\n%d passed, 0 failed\n' "$passed_tests"
 }
 
-# Adds up the closing lines of nextest, cargo, Playwright, pytest, Node and the wasm tests.
-count_tests() {
-  sed $'s/\x1b\\[[0-9;]*m//g' | awk '
-    /^ +Summary |^test result: |^wasm: |^ *[0-9]+ (passed|failed)/ {
-      for (i = 2; i <= NF; i++) if ($i ~ /^(passed|failed)/) count[substr($i, 1, 4)] += $(i - 1)
-    }
-    /^(#|ℹ) (pass|fail) [0-9]+$/ { count[$2] += $3 }
-    END { if (count["pass"] + count["fail"]) printf "\n%d passed, %d failed\n", count["pass"], count["fail"] }'
+# add_passed_tests NAME: reads the closing lines of nextest, cargo, Playwright, pytest, Node or the wasm tests in a
+# step's log.
+add_passed_tests() {
+  passed_tests=$(LC_ALL=C sed $'s/\x1b\\[[0-9;]*m//g' "$logs/$1.log" | LC_ALL=C awk -v sum="$passed_tests" '
+    /^ +Summary |^test result: |^wasm: |^ *[0-9]+ passed/ { for (i = 2; i <= NF; i++) if ($i ~ /^passed/) sum += $(i - 1) }
+    /^(#|ℹ) pass [0-9]+$/ { sum += $3 }
+    END { print sum }')
 }

@@ -7,10 +7,8 @@ further_parts="lints more simulation lessons slow-rust slow-browser wasm package
 # Each of these parts runs the tests of one component, for a developer who works on it. The other parts already include
 # these tests.
 component_parts="node gateway page libraries"
-# `main` runs the unit tests, and the integration tests of these targets.
-main_targets=$(printf -- '--test %s ' node gateway cli client storage layout)
-# `more` runs the other targets. Compiling the simulation alone takes minutes.
-more_targets="--bins $(printf -- '--test %s ' sim time suite)"
+# These targets of cargo belong to `more`. Compiling the simulation alone takes minutes.
+more_targets="--bins --test sim --test time --test suite"
 # A Rust test moves from `main` to `more` if its name contains any of these strings.
 more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_disk random:: random_logs_ liveness:: restores::
   index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
@@ -49,20 +47,21 @@ test_main() {
   step unit "Unit tests" rust_tests --lib "$(skipping $more_rust $slow_rust)"
   # These tests spend most of their time waiting.
   ahead typescript typescript_tests
-  step rust "Tests with real nodes and gateways" rust_tests "$main_targets" "$(skipping $more_rust $slow_rust)"
+  step rust "Tests with real nodes and gateways" rust_tests "$(main_targets)" "$(skipping $more_rust $slow_rust)"
   await typescript "Testing the TypeScript library"
   main_python_tests
-  step browser "The README and the main ways, in a browser" playwright_project readme --project=browser --grep @main
+  step readme "Following the README" playwright_project readme
+  step browser "Browser tests of the main ways" playwright_project browser --grep @main
 }
 
 test_more() {
   need_chromium
   need_schemathesis
   ahead build idly cargo test $locked --no-run $more_targets
-  step more-browser "The other pages, in a browser" browser_tests --grep @more
+  step more-browser "Further browser tests" browser_tests --grep @more
   await build "Building the simulation"
   ahead sim "$programs/wiber-sim" --seeds 12
-  step long-rust "The long Rust tests" rust_tests "--lib $main_targets" "$more_rust $(skipping $slow_rust)"
+  step long-rust "The long Rust tests" rust_tests "--lib $(main_targets)" "$more_rust $(skipping $slow_rust)"
   step lab "Tests of simulated clusters and clocks, and of the measuring suite" \
     rust_tests "$more_targets" "$(skipping $slow_rust $slow_simulation)"
   await sim "Simulating 12 clusters"
@@ -207,6 +206,15 @@ need_packages() {
   # Use gzip, because these packages are only for tests, and xz would take half of the step's time.
   WIBER_DEB_COMPRESSION=gzip step package "Making the packages" make_packages
   has_packages=1
+}
+
+# Prints cargo's options for all native integration tests that `more_targets` lacks.
+main_targets() {
+  local name script='JSON.parse(fs.readFileSync(0)).packages.flatMap((one) => one.targets)
+    .filter((target) => target.kind[0] === "test").map((target) => target.name).join(" ")'
+  for name in $(cargo metadata --no-deps --format-version 1 | node --print "$script"); do
+    [[ " $more_targets wasm " == *" $name "* ]] || printf -- '--test %s ' "$name"
+  done
 }
 
 skipping() { printf -- '--skip %s ' "$@"; }

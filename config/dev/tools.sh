@@ -201,8 +201,9 @@ find_chromium() {
 # open a window. The shell takes at least a fifth less processor time.
 need_chromium() {
   local unpacked=$tools/chromium/chromium
-  if [ -z "${WIBER_CHROMIUM:-}" ] && is_debian && [[ ! $* =~ --(headed|debug|ui) ]]; then
-    [ -x "$unpacked" ] || step chromium "Unpacking Debian's Chromium into $tools" unpack_chromium "${unpacked%/*}"
+  if [ -z "${WIBER_CHROMIUM:-}${PWDEBUG:-}" ] && is_debian && [[ ! $* =~ --(headed|debug|ui) ]] &&
+    # In a subshell, a failed step does not end the run.
+    ([ -x "$unpacked" ] || step chromium "Unpacking Debian's Chromium into $tools" unpack_chromium "${unpacked%/*}"); then
     WIBER_CHROMIUM=$unpacked
   elif ! WIBER_CHROMIUM=$(find_chromium); then
     step chromium "Installing Playwright's Chromium" playwright_chromium

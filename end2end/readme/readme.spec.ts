@@ -14,7 +14,7 @@ const README = readFileSync(join(ROOT, 'README.md'), 'utf8');
 
 const pattern = (line: string) => new RegExp(line.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&').replaceAll('…', '.*'));
 
-test('everything in the README works after ./dev run', { tag: '@main' }, async ({ cluster, dashboard, request }) => {
+test('everything in the README works after ./dev run', async ({ cluster, dashboard, request }) => {
   await cluster.stopGateway('SIGTERM');
   await cluster.startGateway([], [join(ROOT, 'dev'), 'run']);
   await surviveAKill(dashboard);
