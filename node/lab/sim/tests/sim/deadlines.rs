@@ -112,18 +112,25 @@ fn a_hung_leader_does_not_delay_messages_to_the_next_leader() {
 /// A new subscription must be answered quickly, even if no majority can confirm which record is the newest.
 #[test]
 fn a_subscription_without_a_majority_is_answered_within_a_second() {
-    with_each_cluster(async |cluster, left, _| {
-        for other in [left + 1, left + 2] {
-            end_without_restart(&cluster.hosts[other % 3], ProcessEnd::Kill);
-        }
-        let is_alone = || cluster.hosts.iter().filter(|host| host.is_running()).count() == 1;
-        assert!(until(is_alone, Duration::from_secs(1)).await);
-        for command in ["SUB t", "SUBSCRIBE t"] {
-            let mut wire = send(cluster, left, command).await;
-            let answer = wire.read_line(Duration::from_secs(1)).await.expect("an answer");
-            assert!(answer.starts_with("OK subscribed t"), "{answer}");
-        }
-    });
+    let kill: fn(&Host) = |host| end_without_restart(host, ProcessEnd::Kill);
+    let pause: fn(&Host) = |host| host.process().expect("a running node").pause();
+    for (fail, is_follower) in [(kill, false), (pause, false), (pause, true)] {
+        with_each_cluster(async |cluster, leader, _| {
+            let left = (leader + usize::from(is_follower)) % 3;
+            for other in [left + 1, left + 2] {
+                fail(&cluster.hosts[other % 3]);
+            }
+            sleep(Duration::from_millis(10)).await;
+            for command in ["SUB t", "SUBSCRIBE t"] {
+                let mut wire = send(cluster, left, command).await;
+                let answer = wire.read_line(Duration::from_secs(1)).await.expect("an answer");
+                assert!(answer.starts_with("OK subscribed t"), "{answer}");
+            }
+            for process in cluster.hosts.iter().filter_map(|host| host.process()) {
+                process.resume();
+            }
+        });
+    }
 }
 
 #[test]
