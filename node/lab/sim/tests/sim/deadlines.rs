@@ -16,7 +16,7 @@ use crate::distance::{leader, publish, until};
 const SEEDS: u64 = 8;
 
 /// Calls `test` with settled clusters of three nodes, their leader and its term.
-fn with_each_cluster(test: impl AsyncFn(&Cluster, usize, u64)) {
+fn with_each_cluster(test: impl AsyncFn(&Cluster, usize, u64) + Copy) {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         let outcome = with_healthy_cluster(seed, 3, async |cluster| {
