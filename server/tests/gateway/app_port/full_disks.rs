@@ -9,11 +9,14 @@ use wiber_testkit::{TIMEOUT, wait_for};
 use super::rig::{CONVERSATION_TOPIC, Rig};
 use crate::home::{TestGateway, write_script};
 
+/// Users leave a fifth of each disk of 200 MiB to the backend.
+const BACKEND_RESERVE_BYTES: u64 = 40 << 20;
+
 fn rig_on_small_disks() -> Rig {
     let mut home = TestGateway::without_gateway(3);
     let node = Path::new(env!("CARGO_BIN_EXE_wiber-gateway")).with_file_name("wiber-node");
     // `$6`, the sixth argument of the node's command line, is its data root.
-    let inside = r#"set -eu; mount -t tmpfs -o size=100m tmpfs "$6"; exec "$0" "$@" >&2"#;
+    let inside = r#"set -eu; mount -t tmpfs -o size=200m tmpfs "$6"; exec "$0" "$@" >&2"#;
     let script = home.path("on-disk.sh");
     write_script(
         &script,
@@ -44,7 +47,7 @@ fn fill(rig: &Rig, at: usize, free_bytes: u64) -> String {
     .unwrap();
     wait_for("the gateway knows the free space", TIMEOUT, || {
         let node = rig.home.node(&wiber_testkit::node_id(at));
-        (node["status"]["storage"]["disk"]["free_bytes"].as_u64()? < 20 << 20).then_some(())
+        (node["status"]["storage"]["disk"]["free_bytes"].as_u64()? < BACKEND_RESERVE_BYTES).then_some(())
     });
     path
 }
@@ -55,6 +58,8 @@ fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
     let rig = rig_on_small_disks();
     let [mut ada, mut bob, mut max] = ["ada", "bob", "max"].map(|name| rig.user(name, &json!({})));
     let large = "x".repeat(60_000);
+    // The budget is a hundredth of the room, which varies: while the log begins a file, it reserves space for two. The
+    // smallest budget, which does not depend on the room, would hold five messages.
     let stored = (0..30).position(|id| max.send("dm:ada:max", &id.to_string(), &*large) == Err(111));
     assert!(
         stored.is_some_and(|count| count > 5) && rig.refusals("bytes") == 1,
@@ -62,22 +67,29 @@ fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
     );
 
     let mut files = vec![fill(&rig, 0, 15 << 20)];
-    wait_for("a send", TIMEOUT, || ada.send(CONVERSATION_TOPIC, "1", "hi").ok());
+    let offsets = 1..=10;
+    for id in offsets.clone().map(|offset| offset.to_string()) {
+        wait_for("a send", TIMEOUT, || ada.send(CONVERSATION_TOPIC, &id, "hi").ok());
+    }
     files.push(fill(&rig, 1, 15 << 20));
     rig.await_outage(UserOutage::Disk, true);
-    assert_eq!(ada.send(CONVERSATION_TOPIC, "2", "hi"), Err(100));
+    assert_eq!(ada.send(CONVERSATION_TOPIC, "last", "hi"), Err(100));
 
     wait_for("the backend has filled its reserve", TIMEOUT, || {
         let answer = rig.home.post("/api/topics/big/records", &large.repeat(15));
         answer.text().contains("disk is full").then_some(())
     });
-    let read = json!({"channel": CONVERSATION_TOPIC, "offset": 1});
-    assert_eq!(bob.call("read", &read), Err(100));
+    // A full leader hands over. Until the next leader learns that the majority is full, it accepts writes, which the
+    // others store in their reserves. So the first markers may still move.
+    let mut read = |offset| bob.call("read", &json!({"channel": CONVERSATION_TOPIC, "offset": offset}));
+    assert_eq!(offsets.clone().find_map(|offset| read(offset).err()), Some(100));
 
     for file in files {
         fs::remove_file(file).unwrap();
     }
     rig.await_outage(UserOutage::Disk, false);
-    wait_for("a send", TIMEOUT, || ada.send(CONVERSATION_TOPIC, "2", "hi").ok());
-    wait_for("a read", TIMEOUT, || bob.call("read", &read).ok());
+    wait_for("a send", TIMEOUT, || {
+        ada.send(CONVERSATION_TOPIC, "last", "hi").ok()
+    });
+    wait_for("a read", TIMEOUT, || read(*offsets.end()).ok());
 }
