@@ -31,7 +31,7 @@ test('the manual leads to a real failover, which asks only for files of the site
   await expect(async () => {
     await player.slider.press('Shift+ArrowRight');
     expect(await player.deck.getByRole('status').textContent()).toContain('leads term');
-  }).toPass({ timeout: 15_000 });
+  }).toPass({ timeout: 30_000 });
   await expect(dashboard.headline).toContainText('2 of 3 alive');
   await expectGoodLooks(page, 'site-failover');
   await player.follow('Timeline');

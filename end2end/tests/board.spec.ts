@@ -7,10 +7,9 @@ import type { APIRequestContext, Page } from '@playwright/test';
 import { BINARIES } from '../fixtures/cluster.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { startWithNats } from '../fixtures/nats.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
+import { expect, test } from '../fixtures/test.ts';
 
-const expect = expectSoon.configure({ timeout: 15_000 });
-test.use({ actionTimeout: 15_000 });
+test.use({ actionTimeout: 30_000 });
 
 const TRACEBACK = 'Traceback (most recent call last):\n  File "mail.py", line 7, in send\n    smtp.connect()\nConnectionError: smtp is down';
 

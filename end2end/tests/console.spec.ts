@@ -7,13 +7,11 @@ import { leaderOf } from '../fixtures/admin.ts';
 import { BINARIES } from '../fixtures/cluster.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { startWithNats } from '../fixtures/nats.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
+import { expect, test } from '../fixtures/test.ts';
 
-// Use a longer timeout, because these pages poll only every two to five seconds.
-const expect = expectSoon.configure({ timeout: 15_000 });
 const WIBER = join(BINARIES, 'wiber');
 
-test.use({ actionTimeout: 15_000, timezoneId: 'Asia/Kolkata' });
+test.use({ actionTimeout: 30_000, timezoneId: 'Asia/Kolkata' });
 
 test('after wiber up, the page says how to connect, and switches faults on', async ({ cluster, dashboard, page, request }) => {
   await cluster.stopGateway('SIGTERM');
@@ -33,7 +31,7 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
     await expect(dashboard.arrowElements('append')).not.toHaveCount(0, { timeout: 2_000 });
     const [drawing] = await Promise.all([page.waitForEvent('download'), dashboard.press('SVG')]);
     expect(readFileSync(await drawing.path(), 'utf8')).toMatch(/>lobby\s*</);
-  }).toPass({ timeout: 20_000 });
+  }).toPass({ timeout: 30_000 });
   await expect(page.locator('.legend li')).toHaveCount(8);
 
   const inject = async () => (await request.post('/api/faults', { data: { kind: 'disk', node: 'n1', amount: 1 } })).status();

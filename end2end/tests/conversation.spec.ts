@@ -49,9 +49,9 @@ test.describe(() => {
     await dashboard.openConversation(CONVO, 'ada');
     for (const text of ['one', 'two', 'three']) await dashboard.send(text);
     expect((await fetch(`${topic}/purge`, { method: 'POST', body: '{"before":3}' })).status).toBe(200);
-    await expect(texts).toHaveText(['three'], { timeout: 10_000 });
+    await expect(texts).toHaveText(['three']);
     expect((await fetch(topic, { method: 'DELETE' })).status).toBe(200);
-    await expect(texts).toHaveCount(0, { timeout: 10_000 });
+    await expect(texts).toHaveCount(0);
     await dashboard.send('four');
     await expect(texts).toHaveText(['four']);
   });
@@ -66,7 +66,7 @@ test('a message sent while the gateway is down is stored once after its restart'
   await expect(dashboard.message('into the dark')).toHaveCount(1);
   await expect(dashboard.message('into the dark')).not.toHaveAttribute('data-state', 'delivered');
   await cluster.startGateway();
-  await expect(dashboard.message('into the dark')).toHaveAttribute('data-state', 'delivered', { timeout: 20_000 });
+  await expect(dashboard.message('into the dark')).toHaveAttribute('data-state', 'delivered');
   const records = await history(cluster.ports.nodes[0]!, CONVO);
   expect(records.map((record) => record.text)).toEqual(['ada: into the dark']);
 });

@@ -15,7 +15,7 @@ const admin = (cluster: Cluster, id: string) => `http://127.0.0.1:${cluster.port
 const report = (cluster: Cluster) => get(`${cluster.url}/api/faults`);
 const node = (page: Page, id: string) => page.getByRole('group', { name: 'Nodes' }).getByRole('link', { name: id });
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
-const soon = <T>(read: () => Promise<T>) => expect.poll(read, { intervals: [50], timeout: 10_000 });
+const soon = <T>(read: () => Promise<T>) => expect.poll(read, { intervals: [50] });
 
 async function roles(cluster: Cluster) {
   const { id: leader, term } = await leaderOf(cluster.ports.nodes);

@@ -15,7 +15,7 @@ test('a message is followed from publish to delivery, and missing steps are name
   await dashboard.open('/timeline/message');
   await expect(headline).toHaveText('No message to follow yet');
 
-  const delivered = ask(cluster.port(far), 'SUB lunch', /Lunch/, 20_000);
+  const delivered = ask(cluster.port(far), 'SUB lunch', /Lunch/);
   await publish('lunch', '<b>Hello</b>');
   await expect(headline).toContainText('“<b>Hello</b>” was safe after');
   await expect(page).toHaveURL(/topic=lunch&offset=1$/);
@@ -91,7 +91,7 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
     await play.click();
     await expect(play).toHaveText(word);
   }
-  await expect(sentence).toContainText('commits its first entry', { timeout: 15_000 });
+  await expect(sentence).toContainText('commits its first entry');
 
   const killed = await leaderOf(cluster.ports.nodes);
   await page.request.post(`/cluster/node/${killed.id}/kill`);

@@ -3,11 +3,7 @@ import net from 'node:net';
 import { createInterface } from 'node:readline';
 import type { APIRequestContext } from '@playwright/test';
 import { expectGoodLooks } from '../fixtures/looks.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
-
-// Use a longer timeout: a busy node checks its groups as rarely as every 15 s, and these pages poll every one to three
-// seconds.
-const expect = expectSoon.configure({ timeout: 20_000 });
+import { expect, test } from '../fixtures/test.ts';
 
 /** Joins a group on a raw socket. The member acknowledges nothing by itself. */
 async function join(port: number, topic: string, group: string, options = '') {

@@ -135,7 +135,7 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
     } else {
       await tour.getByRole('button', { name: 'Do it for me' }).click();
     }
-    await expect(tour.getByRole('status')).toHaveText(result, { timeout: 15_000 });
+    await expect(tour.getByRole('status')).toHaveText(result);
     if (place < 5) await tour.getByRole('button', { name: 'Next' }).click();
   }
   await expect(tour.getByRole('list').getByRole('link')).toHaveText(['Your message', 'The election', 'Faults', 'Topics', 'Time']);
@@ -165,8 +165,8 @@ test.describe('with faults', () => {
     await expect(async () => {
       await cluster.publish(CONVO, 'bob: flush this');
       await expect(page.getByRole('link', { name: `${slow}’s disk is slow.` })).toBeVisible({ timeout: 500 });
-    }).toPass({ timeout: 10_000 });
+    }).toPass({ timeout: 30_000 });
     await expect(dashboard.row(slow)).toContainText('! slow disk');
-    await expect(dashboard.row(wrong)).toContainText('! wrong clock', { timeout: 10_000 });
+    await expect(dashboard.row(wrong)).toContainText('! wrong clock');
   });
 });

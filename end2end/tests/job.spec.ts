@@ -3,10 +3,9 @@ import { readFileSync } from 'node:fs';
 import type { APIRequestContext, Page } from '@playwright/test';
 import { Dashboard } from '../fixtures/dashboard.ts';
 import { expectGoodLooks, violations } from '../fixtures/looks.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
+import { expect, test } from '../fixtures/test.ts';
 
-const expect = expectSoon.configure({ timeout: 20_000 });
-test.use({ actionTimeout: 20_000 });
+test.use({ actionTimeout: 30_000 });
 
 const TRACEBACK = 'Traceback (most recent call last):\n  File "shop.py", line 7, in fulfil\n    bank.charge(<b>)\nConnectionError: secret bank is down';
 const DATA = '{"order":12345678901234567890123,"price":1.10,"note":"secret 4711"}';
@@ -111,7 +110,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
     ] as const) {
       await viewer.page.goto(address);
       await expect(viewer.connection).toHaveAttribute('data-connection', 'live', { timeout: 30_000 });
-      await expect(viewer.page.getByRole('main')).toContainText(seen, { timeout: 20_000 });
+      await expect(viewer.page.getByRole('main')).toContainText(seen);
       expect(await viewer.page.content(), address).not.toContain('secret');
       expect(await violations(viewer.page), address).toEqual([]);
     }

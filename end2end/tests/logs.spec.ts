@@ -73,7 +73,7 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
   await test.step('the same key heals', async () => {
     await dashboard.open('/faults');
     await partition().press('Enter');
-    for (const id of side) await expect(log(id)).toContainText('replaced after', { timeout: 15_000 });
+    for (const id of side) await expect(log(id)).toContainText('replaced after');
     await expect(page.locator('.term-ribbon .doomed')).toHaveCount(0);
     await expect(page.getByRole('log')).toContainText(`${old} has discarded`);
     await expect(partition()).toBeFocused();

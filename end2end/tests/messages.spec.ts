@@ -53,7 +53,7 @@ test('two people talk side by side on five nodes, through a failover and an outa
     for (const part of [kill, ada.box, bob.box]) await expect(part).toBeInViewport();
     await kill.click();
     await ada.say('Yes, and the leader is gone.');
-    await expect(ada.messages.nth(1)).toHaveText(/read$/, { timeout: 15_000 });
+    await expect(ada.messages.nth(1)).toHaveText(/read$/);
     await page.reload();
     await dashboard.expectLive();
     await expect(bob.messages).toHaveText([/read$/, /^adaYes/]);
@@ -69,7 +69,7 @@ test('two people talk side by side on five nodes, through a failover and an outa
     await bob.rows.last().click();
     await expect(bob.messages).toHaveCount(0);
     await cluster.startNodes();
-    await expect(ada.messages).toHaveCount(3, { timeout: 20_000 });
+    await expect(ada.messages).toHaveCount(3);
     await bob.rows.filter({ hasText: 'Anybody?' }).click();
     await expect(bob.messages).toHaveText([/read$/, /^adaYes/, /read$/]);
   });

@@ -33,7 +33,7 @@ test('an allowed origin chats in three ways and resumes, and another one gets no
     await cluster.stopGateway('SIGKILL');
     await cluster.startGateway(['--allow-origin', allowed]);
     await cluster.publish('lobby', 'meanwhile');
-    await expect(page.locator('#events, #pattern')).toHaveText(['hello;meanwhile;', 'meanwhile;'], { timeout: 15_000 });
+    await expect(page.locator('#events, #pattern')).toHaveText(['hello;meanwhile;', 'meanwhile;']);
 
     await page.goto(`http://127.0.0.1:${cluster.ports.proxy}`);
     const outcomes = await page.evaluate(`Promise.all([

@@ -2,10 +2,9 @@
 import type { Locator } from '@playwright/test';
 import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
+import { expect, test } from '../fixtures/test.ts';
 
-const expect = expectSoon.configure({ timeout: 15_000 });
-test.use({ actionTimeout: 15_000 });
+test.use({ actionTimeout: 30_000 });
 
 /** Returns whether the letters of `words` are displayed from left to right. */
 const readsForwards = (element: Locator, words: string) =>

@@ -12,7 +12,7 @@ async function useEverything(dashboard: Dashboard, url: string): Promise<void> {
   const { page } = dashboard;
   await expect(page).toHaveURL(url);
   await dashboard.startCluster();
-  await expect(dashboard.standing('leader')).toHaveCount(1, { timeout: 15_000 });
+  await expect(dashboard.standing('leader')).toHaveCount(1);
   await page.getByLabel('other conversation').fill('dm:ada:bob');
   await page.keyboard.press('Enter');
   await page.getByRole('link', { name: 'dm:ada:bob' }).click();

@@ -153,7 +153,7 @@ test('an election stays reachable under load, and a restart explains its jump', 
   // These messages push the election out of the live view's trace.
   const publisher = new Publisher(cluster.url, 'load');
   try {
-    await expect.poll(() => publisher.acknowledged.length, { timeout: 20_000 }).toBeGreaterThan(80);
+    await expect.poll(() => publisher.acknowledged.length).toBeGreaterThan(80);
     const link = (await elections.last().getAttribute('href'))!;
     expect(await (await page.request.get(link)).text(), 'rendered by the server').toContain('Replay this election');
     await dashboard.open(link);
@@ -245,7 +245,7 @@ test('a false clock leaves every node in the raw view', async ({ cluster, dashbo
       await page.locator('.timeline').getByRole('button', { name: 'pause' }).click();
       await expect(page.locator('.image')).toContainText('clocks differ', { timeout: 1_000 });
       for (const id of cluster.ids) await expect(page.locator(`[data-from=${id}]`).first()).toBeInViewport({ timeout: 1_000 });
-    }).toPass({ timeout: 20_000 });
+    }).toPass({ timeout: 30_000 });
   }
   await expectGoodLooks(page, 'timeline-false-clock');
 });

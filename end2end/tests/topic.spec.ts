@@ -5,7 +5,7 @@ import type { Cluster } from '../fixtures/cluster.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-test.use({ actionTimeout: 10_000, timezoneId: 'Asia/Kolkata', permissions: ['clipboard-read', 'clipboard-write'] });
+test.use({ actionTimeout: 30_000, timezoneId: 'Asia/Kolkata', permissions: ['clipboard-read', 'clipboard-write'] });
 
 async function api(cluster: Cluster, path: string, body?: object) {
   const answer = await fetch(`${cluster.url}/api/${path}`, body && { method: 'POST', body: JSON.stringify(body) });

@@ -101,7 +101,7 @@ test.describe('without JavaScript', () => {
   test('a kill, a restart and a handover are told in order, also by the next gateway', async ({ cluster, page }) => {
     test.slow();
     const reloaded = () => page.goto('/').then(() => story(page));
-    const expectStory = (pattern: string) => expect.poll(reloaded, { timeout: 15_000 }).toMatch(new RegExp(pattern, 's'));
+    const expectStory = (pattern: string) => expect.poll(reloaded).toMatch(new RegExp(pattern, 's'));
     const first = await cluster.startNodes();
     await expectStory(`${first} leads term`);
     await act(cluster, first, 'kill');

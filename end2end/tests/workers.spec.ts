@@ -3,9 +3,8 @@
 import net from 'node:net';
 import { CROWD, DAY, SLOWDOWNS } from '../fixtures/figures.ts';
 import { expectGoodLooks, violations } from '../fixtures/looks.ts';
-import { expect as expectSoon, test } from '../fixtures/test.ts';
+import { expect, test } from '../fixtures/test.ts';
 
-const expect = expectSoon.configure({ timeout: 30_000 });
 test.use({ timezoneId: 'UTC' });
 
 test('workers lead to their jobs, and slow jobs to their deploy', async ({ cluster, dashboard, page, request, expectedConsole }) => {
