@@ -58,8 +58,8 @@ fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
     let rig = rig_on_small_disks();
     let [mut ada, mut bob, mut max] = ["ada", "bob", "max"].map(|name| rig.user(name, &json!({})));
     let large = "x".repeat(60_000);
-    // The budget is a hundredth of the room, which varies: while the log begins a file, it reserves space for two. The
-    // smallest budget, which does not depend on the room, would hold five messages.
+    // The budget is a hundredth of the users' free space, which varies with the log's reserve. More than five messages
+    // must fit, because the minimum budget already holds five.
     let stored = (0..30).position(|id| max.send("dm:ada:max", &id.to_string(), &*large) == Err(111));
     assert!(
         stored.is_some_and(|count| count > 5) && rig.refusals("bytes") == 1,
@@ -79,8 +79,8 @@ fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
         let answer = rig.home.post("/api/topics/big/records", &large.repeat(15));
         answer.text().contains("disk is full").then_some(())
     });
-    // A full leader hands over. Until the next leader learns that the majority is full, it accepts writes, which the
-    // others store in their reserves. So the first markers may still move.
+    // A leader with a full disk hands its leadership over. The next leader accepts writes until it learns that most
+    // disks are full, so the first calls may still succeed.
     let mut read = |offset| bob.call("read", &json!({"channel": CONVERSATION_TOPIC, "offset": offset}));
     assert_eq!(offsets.clone().find_map(|offset| read(offset).err()), Some(100));
 
