@@ -54,6 +54,7 @@ export default defineConfig({
     { name: 'live', ...live },
     { name: 'live-trials', ...live, testMatch: ['*.spec.ts', '*.trial.ts'] },
     { name: 'live-bench', ...live, testMatch: '*.bench.ts' },
+    { name: 'upgrade', ...live, testMatch: '*.upgrade.ts' },
     { name: 'installed', testDir: 'installed' },
     { name: 'site', testDir: 'site' },
     { name: 'pictures', testDir: 'pictures', workers: 1 },

@@ -137,11 +137,24 @@ upgrade_from() {
     format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
   fi
   [ "$format" -ge 4 ] || skipped="--skip since_format_4"
-  for other in 1 2 3 4 5; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
+  for other in 1 2 3 4 5 6; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
   step "upgrade-$commit" "Upgrading a cluster of $1 node by node, and going back" \
     env WIBER_RELEASED_NODE="$node" WIBER_RELEASED_FORMAT="$format" cargo test $locked --test node upgrade:: -- --ignored $skipped
   # The libraries for Python and TypeScript came with format 4.
   if [ "$format" -ge 4 ]; then pair_libraries "$commit" "$node"; fi
+  # The port for users came with format 6.
+  if [ "$format" -ge 6 ]; then upgrade_chat "$commit" "$node" "$format"; fi
+}
+
+# upgrade_chat COMMIT NODE FORMAT
+upgrade_chat() {
+  local gateway=$root/target/upgrade/wiber-gateway-$1
+  need_npm end2end
+  [ -x "$gateway" ] ||
+    WIBER_BUILD_PAGE=0 step "gateway-$1" "Building the gateway of $1" build_released "$1" "$gateway" wiber-gateway -p wiber-gateway
+  [ "$binaries" != "$programs" ] || build_programs
+  WIBER_RELEASED_NODE=$2 WIBER_RELEASED_GATEWAY=$gateway WIBER_RELEASED_FORMAT=$3 \
+    step "chat-$1" "Upgrading the nodes and gateways of $1 while users chat" playwright_project upgrade
 }
 
 # pair_libraries COMMIT NODE

@@ -1,6 +1,6 @@
 // Three nodes and two gateways as separate processes, so that a test can measure or kill each of them.
 import { type ChildProcess, spawn } from 'node:child_process';
-import { createHmac, randomBytes, randomUUID } from 'node:crypto';
+import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
@@ -10,6 +10,7 @@ import { test as base } from '@playwright/test';
 import { leaderOf, type Status } from '../fixtures/admin.ts';
 import { BINARIES, Cluster } from '../fixtures/cluster.ts';
 import { until } from '../fixtures/processes.ts';
+import { userToken } from './token.ts';
 
 export const PATIENCE_MS = 60_000;
 
@@ -62,25 +63,34 @@ export class Rig {
     await once(child, 'exit');
   }
 
-  /** Starts a killed process with the same arguments. */
-  revive(name: string): void {
+  /** Starts a killed process with the same arguments, and optionally with another program. */
+  revive(name: string, program?: string): void {
     const { spawnfile, spawnargs } = this.#processes.get(name)!;
-    this.spawn(name, spawnfile, spawnargs.slice(1));
+    this.spawn(name, program ?? spawnfile, spawnargs.slice(1));
   }
 
   leader(): Promise<Status> {
     return leaderOf(this.cluster.ports.nodes, PATIENCE_MS);
   }
 
-  async startWiber({ gateways = 2, hasAppPort = false, hasFaults = false } = {}): Promise<void> {
+  async startWiber({
+    gateways = 2,
+    hasAppPort = false,
+    hasFaults = false,
+    nodeProgram = join(BINARIES, 'wiber-node'),
+    gatewayProgram = join(BINARIES, 'wiber-gateway'),
+  } = {}): Promise<void> {
     const { config, ids } = this.cluster;
-    for (const id of ids) this.spawn(id, ...this.cluster.nodeCommand(id, hasFaults ? ['--allow-faults'] : []));
+    for (const id of ids) {
+      const [, args] = this.cluster.nodeCommand(id, hasFaults ? ['--allow-faults'] : []);
+      this.spawn(id, nodeProgram, args);
+    }
     await this.leader();
     writeFileSync(this.path('app.secret'), `${this.#secret}\n`, { mode: 0o600 });
     for (const gateway of this.gateways.slice(0, gateways)) {
       const own = ['--bind', '127.0.0.1', '--port', `${gateway.port}`, '--data-root', this.path(gateway.name)];
       const app = hasAppPort ? ['--app-port', `${gateway.appPort}`, '--app-secret-file', this.path('app.secret')] : [];
-      this.spawn(gateway.name, join(BINARIES, 'wiber-gateway'), ['--config', config, ...own, ...app]);
+      this.spawn(gateway.name, gatewayProgram, ['--config', config, ...own, ...app]);
       await this.ready(gateway);
     }
   }
@@ -104,11 +114,7 @@ export class Rig {
 
   /** Signs a token for the app port, as an application's backend does. */
   token(user: string, readable: string[] = []): string {
-    const iat = Math.floor(Date.now() / 1_000);
-    const caps = readable.map((channel) => ({ channels: [channel], allow: ['sub', 'hst'] }));
-    const parts = [{ alg: 'HS256', typ: 'JWT' }, { sub: user, iat, exp: iat + 3_600, caps }];
-    const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
-    return `${signed}.${createHmac('sha256', this.#secret).update(signed).digest('base64url')}`;
+    return userToken(this.#secret, user, readable.map((channel) => ({ channels: [channel], allow: ['sub', 'hst'] })));
   }
 
   /** Registers a function to run at the end of the test, before the processes are killed. */

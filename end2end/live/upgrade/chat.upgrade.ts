@@ -1,0 +1,115 @@
+// Upgrades a released cluster while users chat: first the nodes, then the gateways, then the log format.
+// `./dev upgrade` runs this file.
+import { execFile } from 'node:child_process';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { expect } from '@playwright/test';
+import { WebSocket } from 'ws';
+import { BINARIES } from '../../fixtures/cluster.ts';
+import { Balancer } from '../faults.ts';
+import { eventually, type Gateway, PATIENCE_MS, type Rig, range, retried, test } from '../rig.ts';
+import { User } from '../user.ts';
+import { Archive } from './archive.ts';
+import { Talkers } from './talkers.ts';
+
+const { WIBER_RELEASED_NODE: nodeProgram, WIBER_RELEASED_GATEWAY: gatewayProgram } = process.env;
+
+test.skip(!nodeProgram || !gatewayProgram, 'it needs a release; run ./dev upgrade');
+test.beforeEach(({ rig }) => rig.startWiber({ hasAppPort: true, nodeProgram, gatewayProgram }));
+
+/** Kills a node, and starts it with today's program. */
+async function restartNode(rig: Rig, id: string): Promise<void> {
+  await rig.kill(id);
+  rig.revive(id, join(BINARIES, 'wiber-node'));
+  await rig.leader();
+}
+
+async function upgradeGateway(rig: Rig, gateway: Gateway): Promise<void> {
+  await rig.kill(gateway.name);
+  rig.revive(gateway.name, join(BINARIES, 'wiber-gateway'));
+  await rig.ready(gateway);
+}
+
+/** Returns the command's output. A refusal is an error that has `code` and `stderr`. */
+async function switchFormat(rig: Rig): Promise<string> {
+  return (await promisify(execFile)(join(BINARIES, 'wiber'), ['switch-format', '--config', rig.cluster.config])).stdout;
+}
+
+async function health({ appPort }: Gateway): Promise<string> {
+  const answer = await fetch(`http://127.0.0.1:${appPort}/healthz`);
+  return `${answer.status} ${await answer.text()}`;
+}
+
+/** Tries once to connect with a valid token. */
+function admits(rig: Rig, { appPort }: Gateway, user: string): Promise<boolean> {
+  const socket = new WebSocket(`ws://127.0.0.1:${appPort}/connection/websocket`);
+  return new Promise<boolean>((resolve) => {
+    socket.on('open', () => socket.send(JSON.stringify({ id: 1, connect: { token: rig.token(user) } })));
+    socket.on('message', (reply) => resolve(reply.toString().includes('"connect":')));
+    socket.on('close', () => resolve(false)).on('error', () => resolve(false));
+  }).finally(() => socket.terminate());
+}
+
+test('users keep every message and read marker through an upgrade', async ({ rig }) => {
+  const { port } = await new Balancer().listen(rig);
+  const talkers = new Talkers(rig, port, 6);
+  const archive = new Archive(rig, new User(rig, 'ada', port));
+  const stage = (title: string, change: () => Promise<unknown>) =>
+    test.step(title, async () => {
+      await change();
+      await archive.verify();
+      await Promise.all([talkers.progress(), archive.add(12)]);
+    });
+
+  for (const _ of range(12)) await archive.add(50);
+  await stage('chat on the release', () => talkers.start());
+  for (const id of rig.cluster.ids) await stage(`upgrade ${id}`, () => restartNode(rig, id));
+  for (const gateway of rig.gateways) await stage(`upgrade ${gateway.name}`, () => upgradeGateway(rig, gateway));
+  // The nodes refuse the switch for some seconds after a released gateway has served a user.
+  await stage('switch the format', async () => console.log(`    ${await retried(() => switchFormat(rig))}`));
+  talkers.useSeen();
+  for (const id of rig.cluster.ids) await stage(`restart ${id}`, () => restartNode(rig, id));
+  await talkers.stopAndVerify();
+  await archive.verify();
+});
+
+test.describe('from format 6', () => {
+  test.skip(process.env.WIBER_RELEASED_FORMAT !== '6', 'the release has another format');
+
+  test('a new gateway serves users once one node is upgraded', async ({ rig }) => {
+    const [gateway] = rig.gateways;
+    await upgradeGateway(rig, gateway);
+    await expect.poll(() => health(gateway)).toMatch(/^503 .*upgrade/is);
+
+    // Upgrade a follower, so that the new node must work through a released leader.
+    const leader = await rig.leader();
+    await restartNode(rig, rig.cluster.ids.find((id) => id !== leader.id)!);
+    await expect.poll(() => health(gateway), { timeout: PATIENCE_MS }).toMatch(/^200 /);
+    const talkers = new Talkers(rig, gateway.appPort, 3);
+    await talkers.start();
+    await talkers.progress();
+    await talkers.stopAndVerify();
+  });
+
+  test('a released gateway delays the switch while it serves users, and admits nobody afterwards', async ({ rig }) => {
+    const [released, upgraded] = rig.gateways;
+    for (const id of rig.cluster.ids) await restartNode(rig, id);
+    await upgradeGateway(rig, upgraded);
+    await eventually('the released gateway admits users', () => admits(rig, released, 'bob'));
+    const ada = new User(rig, 'ada', released.appPort);
+    // At first, the leader may refuse for another reason: it does not know the versions of all members yet.
+    let sent = 0;
+    await eventually('the refusal of the switch names the gateway', async () => {
+      await ada.call('send', { channel: 'dm:ada:bob', id: `m-${sent++}`, data: 'hello' });
+      return switchFormat(rig).then(
+        (output) => Promise.reject(new Error(`the switch was not refused: ${output}`)),
+        ({ code, stderr }: { code: number; stderr: string }) => code === 1 && stderr.includes('gateway'),
+      );
+    });
+
+    ada.client.disconnect();
+    expect(await retried(() => switchFormat(rig))).toContain('switched from log format 6');
+    for (const user of ['ada', 'max']) expect(await admits(rig, released, user), `${user} is admitted`).toBe(false);
+    await eventually('the upgraded gateway admits users', () => admits(rig, upgraded, 'ada'));
+  });
+});
