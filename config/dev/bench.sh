@@ -6,6 +6,7 @@ bench_rows="jobs latency pipelined parallel kilobyte large groups subscribers je
 bench() {
   case ${1:-} in
     page) bench_page "${@:2}" ;;
+    chat) bench_chat "${@:2}" ;;
     live) bench_live "${@:2}" ;;
     growth) build_release; PYTHONPATH=node/sdk/tests python3 -B end2end/bench/growth "${@:2}" ;;
     tasks) build_release; PYTHONPATH=node/sdk/python python3 -B node/sdk/tests/bench_tasks.py "${@:2}" ;;
@@ -27,6 +28,17 @@ bench_suite() {
   step suite "Building the measuring suite" cargo build --release $locked -p wiber-suite
   [ -z "${WIBER_BENCH_DIR:-}" ] || WIBER_BENCH_DIR=$(from_caller "$WIBER_BENCH_DIR")
   exec target/release/wiber-bench-suite "$@"
+}
+
+bench_chat() {
+  local main=$root/end2end/build/bench/chat/main.js plan
+  [ "$(uname -s)" = Linux ] || die "This benchmark reads /proc, so it needs Linux."
+  need_npm end2end
+  # Compile ahead, so that no loader for TypeScript adds to the rival's processor time.
+  step chat-bench "Compiling the benchmark" tsc --project end2end/bench/chat
+  plan=$(cd "$caller_dir" && node "$main" --plan "$@") || exit
+  [ "$plan" != build ] || build_release
+  cd "$caller_dir" && exec node "$main" "$@"
 }
 
 bench_live() {

@@ -38,6 +38,7 @@ check_without_compiling() {
   need_npm
   step fmt "Formatting" cargo fmt --all --check
   step tsc "Types of the browser tests" tsc --noEmit --project end2end
+  step biome "Lints of the chat's benchmark and upgrade" check_end2end
   step client-deps "Dependencies of the client library" check_client_dependencies
   if has micromamba; then
     need_conda actionlint "$tools/actionlint-$actionlint_version" "actionlint=$actionlint_version"
@@ -76,6 +77,8 @@ check_client_dependencies() {
     return 1
   fi
 }
+
+check_end2end() { (cd end2end && ../node/sdk/node_modules/.bin/biome ci --error-on-warnings); }
 
 check_libraries() {
   ruff check --no-cache node/sdk node/package end2end/installed &&

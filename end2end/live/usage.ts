@@ -1,5 +1,5 @@
 // Reads the processor and memory use of processes from Linux's /proc.
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 
 /** The unit of the times in `/proc/<pid>/stat`. */
@@ -9,12 +9,38 @@ function sum(pids: number[], file: string, parse: (text: string) => number): num
   return pids.reduce((total, pid) => total + parse(readFileSync(`/proc/${pid}/${file}`, 'utf8')), 0);
 }
 
+/** Returns the fields of `/proc/<pid>/stat` that follow the program's name. */
+function statFields(text: string): string[] {
+  return text.slice(text.lastIndexOf(')') + 2).split(' ');
+}
+
 /** Returns the total processor time of the processes so far: user time plus system time. */
 export function processorMs(pids: number[]): number {
   return sum(pids, 'stat', (text) => {
-    const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
+    const fields = statFields(text);
     return (Number(fields[11]) + Number(fields[12])) * TICK_MS;
   });
+}
+
+/**
+ * Returns the processor time of a process and its children, which must have one thread each. Reads the scheduler's
+ * nanoseconds, because many small processes would each lose a part of a tick.
+ */
+export function familyProcessorMs(parent: number): number {
+  let total_ms = sum([parent], 'stat', (text) => {
+    const [endedUser, endedSystem] = statFields(text).slice(13);
+    return (Number(endedUser) + Number(endedSystem)) * TICK_MS;
+  });
+  for (const pid of readdirSync('/proc').map(Number).filter(Number.isInteger)) {
+    try {
+      const isFamily = pid === parent || sum([pid], 'stat', (text) => Number(statFields(text)[1])) === parent;
+      if (isFamily) total_ms += sum([pid], 'schedstat', (text) => Number.parseInt(text) / 1e6);
+    } catch (error) {
+      const hasEnded = ['ENOENT', 'ESRCH'].includes((error as NodeJS.ErrnoException).code ?? '');
+      if (pid === parent || !hasEnded) throw error;
+    }
+  }
+  return total_ms;
 }
 
 /** Measures the processes' processor use over the next `seconds`, in percent of one processor. */
