@@ -7,6 +7,7 @@
 mod form;
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     fmt::Display,
     io,
@@ -16,6 +17,7 @@ use std::{
 
 use parking_lot::Mutex;
 use wiber_folder::atomic_file::error_with_path;
+use wiber_storage::DiskFile;
 
 pub(crate) use self::form::{Locator, LocatorDraft, Row, TopicHash};
 use super::{Damage, Index, not_found};
@@ -23,12 +25,17 @@ use super::{Damage, Index, not_found};
 /// The suffix makes a locator file look temporary, so that an older release deletes it at startup after a downgrade.
 /// That release does not maintain locators, so they would become stale when it deletes records.
 const SUFFIX: &str = ".locator.tmp";
+/// Maximum number of locator files that stay open. Beyond it, the smallest one is closed, because it serves the fewest
+/// reads.
+const MAX_OPEN_FILES: usize = 32;
 
-/// The headers of the usable locator files. A locator file stores the positions of the records in one index segment, or
-/// in part of one if the segment was still growing.
+/// The headers of the usable locator files. A locator file stores the positions of the records in one or more index
+/// segments, or in part of one if the segment was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
+    /// Locked before `by_first_index`.
+    open_files: Mutex<Vec<(Arc<Locator>, Arc<dyn DiskFile>)>>,
     /// Set when a reader needed a locator file for a completed index segment, and there was none. The background task
     /// that writes these files then runs sooner.
     pub is_missed: AtomicBool,
@@ -39,6 +46,34 @@ impl Locators {
         let all = self.by_first_index.lock();
         let (_, locator) = all.range(..=log_index).next_back()?;
         (log_index <= locator.last.index).then(|| locator.clone())
+    }
+
+    fn is_current(&self, locator: &Arc<Locator>) -> bool {
+        self.covering(locator.first_index)
+            .is_some_and(|known| Arc::ptr_eq(&known, locator))
+    }
+
+    fn open_file(&self, locator: &Arc<Locator>) -> Option<Arc<dyn DiskFile>> {
+        let files = self.open_files.lock();
+        let (_, file) = files.iter().find(|(of, _)| Arc::ptr_eq(of, locator))?;
+        Some(file.clone())
+    }
+
+    fn keep_open(&self, locator: &Arc<Locator>, file: &Arc<dyn DiskFile>) {
+        let mut files = self.open_files.lock();
+        // Among files of a similar size, the newer ones are read more often.
+        let rank = |of: &Locator| Reverse((of.file_bytes.checked_ilog(4), of.first_index));
+        if let Err(at) = files.binary_search_by_key(&rank(locator), |(of, _)| rank(of))
+            && self.is_current(locator)
+        {
+            files.insert(at, (locator.clone(), file.clone()));
+            files.truncate(MAX_OPEN_FILES);
+        }
+    }
+
+    /// Closes the files of replaced and deleted locators, because an open file keeps its disk space.
+    fn close_outdated(&self) {
+        self.open_files.lock().retain(|(of, _)| self.is_current(of));
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
@@ -124,6 +159,7 @@ impl Index {
             .collect();
         all.insert(locator.first_index, locator.into());
         drop(all);
+        self.locators.close_outdated();
         replaced
             .iter()
             .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
@@ -133,14 +169,19 @@ impl Index {
     /// so it may not find them all. Blocks on disk I/O.
     pub(crate) fn locate(
         &self,
-        locator: &Locator,
+        locator: &Arc<Locator>,
         topic: TopicHash,
         offset: u64,
     ) -> Result<Vec<Row>, Damage> {
         if locator.is_empty() {
             return Ok(Vec::new());
         }
-        locator.rows(&*self.disk.open(&self.locator_path(locator))?, topic, offset)
+        if let Some(file) = self.locators.open_file(locator) {
+            return locator.rows(&*file, topic, offset);
+        }
+        let file = self.disk.open(&self.locator_path(locator))?;
+        self.locators.keep_open(locator, &file);
+        locator.rows(&*file, topic, offset)
     }
 
     /// Deletes a locator after a read that used it has failed, so that the locator is rebuilt. Does nothing if the
@@ -153,6 +194,7 @@ impl Index {
         {
             all.remove(&locator.first_index);
             drop(all);
+            self.locators.close_outdated();
             let path = self.locator_path(locator);
             log_locator_damage(&path, damage);
             if let Err(error) = self.unlink_locator(&path) {
@@ -168,6 +210,7 @@ impl Index {
             .by_first_index
             .lock()
             .retain(|first, _| *first > log_index);
+        self.locators.close_outdated();
         let mut files = self.locator_files()?;
         files.retain(|(first, _)| *first <= log_index);
         files.iter().try_for_each(|(_, path)| self.unlink_locator(path))?;

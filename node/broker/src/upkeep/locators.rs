@@ -1,5 +1,8 @@
 //! Writes the missing locators on every node. A locator is a file with the position of each record in a run of log
 //! entries (`index/locators.rs`). The task uses only the time and the disk space that publishing does not need.
+//!
+//! An index segment ends early when thousands of topics have changed. In a large chat, each message of a conversation
+//! therefore lies in another small segment. Such segments share a locator, so that one lookup finds many messages.
 
 mod scan;
 
@@ -12,6 +15,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
+use wiber_state::State;
 
 use self::scan::{DENSE_BYTES, Scan};
 use crate::{platform::runtime, replica::Replica};
@@ -33,8 +37,8 @@ const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
     let mut pace = LoadMeter::new(&replica);
-    // The locators (index files) that could not be written, each identified by its first log index. They are retried
-    // only when no other locator is left to write.
+    // The locators (index files) that could not be written, each identified by its first and last log index. They
+    // are retried only when no other locator is left to write.
     let mut failed = BTreeSet::new();
     loop {
         // Write new locator files only if there is ample room for twice `released_bytes`, the size of those deleted
@@ -46,9 +50,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
                 .map(|bytes| released_bytes += bytes)
         } else if let Some(entries) = next_entries(&replica, &failed) {
             released_bytes = 0;
-            let first = *entries.start();
+            let range = (*entries.start(), *entries.end());
             let written = write(&replica, entries, &mut pace).await;
-            failed.extend(written.is_err().then_some(first));
+            failed.extend(written.is_err().then_some(range));
             written
         } else {
             is_reported &= !failed.is_empty();
@@ -85,9 +89,9 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
 
 /// Returns the range of log entries that the next locator (a file of record positions) should cover.
 ///
-/// Picks the newest complete index segment that has no locator of its own. If all have one, picks the entries of the
-/// growing segment that are not covered yet.
-fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
+/// Sealed index segments come first. If they need nothing, picks the entries of the growing segment that are not covered
+/// yet.
+fn next_entries(replica: &Replica, failed: &BTreeSet<(u64, u64)>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
@@ -97,26 +101,58 @@ fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclus
         return None;
     }
     let last = state.applied?.index.min(flushed);
-    let (mut next, mut lacking) = (state.index.first_index(), None);
-    for meta in state.index.segments() {
-        let covered = locators
-            .covering(meta.first_index)
-            .map(|locator| locator.last.index);
-        if meta.last.index <= last && covered != Some(meta.last.index) && !failed.contains(&meta.first_index)
-        {
-            lacking = Some(meta.first_index..=meta.last.index);
-        }
-        next = meta.last.index + 1;
-    }
+    let lacking = next_segments(replica, &state, |range| {
+        range.1 <= last && !failed.contains(&range)
+    });
+    let sealed = state.index.segments().last();
+    let mut next = sealed.map_or(state.index.first_index(), |meta| meta.last.index + 1);
     drop(state);
     lacking.or_else(|| {
         while let Some(locator) = locators.covering(next) {
             next = locator.last.index + 1;
         }
         let bytes = log.bytes_before(last + 1).saturating_sub(log.bytes_before(next));
-        (next <= last && !failed.contains(&next) && bytes >= segment_bytes / MAX_LOCATORS_PER_SEGMENT)
+        let has_failed = failed.iter().any(|(first, _)| *first == next);
+        (next <= last && !has_failed && bytes >= segment_bytes / MAX_LOCATORS_PER_SEGMENT)
             .then_some(next..=last)
     })
+}
+
+/// Returns the entries of the newest sealed segment without a locator, or of the newest run of small segments that
+/// together have the size of a full one. `is_possible` gets the first and the last log index of each candidate.
+fn next_segments(
+    replica: &Replica,
+    state: &State,
+    is_possible: impl Fn((u64, u64)) -> bool,
+) -> Option<RangeInclusive<u64>> {
+    let full_bytes = state.limits.segment_bytes;
+    // A cut deletes a shared locator with its first segment. So the oldest segments of a log that is being cut share none.
+    // Otherwise, every cut would make the node scan them all again.
+    let mut unshared_bytes = if state.upkeep.cut.is_some() { full_bytes } else { 0 };
+    let (mut lacking, mut run, mut covered_end) = (None, None, 0);
+    for meta in state.index.segments() {
+        let (first, last) = (meta.first_index, meta.last.index);
+        let may_share = unshared_bytes == 0 && meta.bytes < full_bytes / 2;
+        unshared_bytes = unshared_bytes.saturating_sub(meta.bytes);
+        if first < covered_end {
+            continue;
+        }
+        let locator = replica.index.locators.covering(first);
+        covered_end = locator.map_or(0, |locator| locator.last.index + 1);
+        if covered_end <= last && is_possible((first, last)) {
+            lacking = Some(first..=last);
+        }
+        let (run_first, run_bytes) = run.take().unwrap_or((first, 0));
+        if !may_share || covered_end > last + 1 {
+            continue;
+        }
+        if run_bytes + meta.bytes < full_bytes {
+            run = Some((run_first, run_bytes + meta.bytes));
+        } else if is_possible((run_first, last)) {
+            lacking = Some(run_first..=last);
+        }
+    }
+    lacking
 }
 
 async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut LoadMeter) -> io::Result<()> {

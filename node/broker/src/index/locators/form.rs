@@ -29,6 +29,7 @@ use crate::index::{Damage, file::checksum_mismatch};
 const VERSION: u64 = 1;
 const PREFIX_BYTES: u32 = 8;
 const SLOT_BYTES: u32 = 12;
+const ROW_VARINTS: usize = 9;
 /// The number of consecutive offsets of a topic that share a bucket.
 const BLOCK_OFFSETS: u64 = 64;
 /// The average number of rows in a bucket.
@@ -142,11 +143,12 @@ impl Locator {
         let start = slot_at(self.buckets) + u64::from(slot.get_u32_le());
         let bytes = read_part(file, self.file_bytes, start, slot.get_u32_le())?;
         verify("bucket", slot.get_u32_le(), self.bucket_checksum(bucket, &bytes))?;
-        let (mut reader, mut rows) = (Reader::new(bytes), Vec::new());
+        let (mut reader, mut rows) = (Reader::new(bytes.clone()), Vec::new());
         while reader.remaining() > 0 {
-            let (tag, row) = (reader.u32("tag")?, self.read_row(&mut reader)?);
-            if tag == topic.tag && row.offset >= offset {
-                rows.push(row);
+            if reader.u32("tag")? == topic.tag {
+                rows.extend(Some(self.read_row(&mut reader)?).filter(|row| row.offset >= offset));
+            } else {
+                reader.skip("row", row_bytes(&bytes[bytes.len() - reader.remaining()..]))?;
             }
         }
         rows.sort_by_key(|row| row.offset);
@@ -188,6 +190,8 @@ pub(crate) struct LocatorDraft {
     pub locator: Locator,
     encoded: BytesMut,
     rows: Vec<EncodedRow>,
+    /// The position in `rows` at which the current index segment begins.
+    segment_start: usize,
 }
 
 struct EncodedRow {
@@ -207,6 +211,7 @@ impl LocatorDraft {
             },
             encoded: BytesMut::new(),
             rows: Vec::new(),
+            segment_start: 0,
         }
     }
 
@@ -222,7 +227,7 @@ impl LocatorDraft {
     pub(crate) fn add(&mut self, topic: TopicHash, row: &Row) {
         let (start, out) = (length_as_u32(self.encoded.len()), &mut self.encoded);
         out.put_u32_le(row.checksum);
-        let numbers = [
+        let numbers: [u64; ROW_VARINTS] = [
             row.offset,
             row.place.index - self.locator.first_index,
             row.place.position,
@@ -241,9 +246,13 @@ impl LocatorDraft {
         });
     }
 
-    /// Removes the rows of the topics with these tags, which must be sorted.
-    pub(crate) fn remove_topics(&mut self, tags: &[u32]) {
-        self.rows.retain(|row| tags.binary_search(&row.tag).is_err());
+    /// Ends an index segment, and removes its rows of the topics with these tags, which must be sorted.
+    pub(crate) fn end_segment(&mut self, omitted_tags: &[u32]) {
+        let is_omitted = |row: &mut EncodedRow| omitted_tags.binary_search(&row.tag).is_ok();
+        self.rows
+            .extract_if(self.segment_start.., is_omitted)
+            .for_each(drop);
+        self.segment_start = self.rows.len();
     }
 
     /// Returns the file's header, and the bytes of the whole file.
@@ -252,6 +261,7 @@ impl LocatorDraft {
             mut locator,
             encoded,
             mut rows,
+            ..
         } = self;
         locator.buckets = length_as_u32(rows.len().div_ceil(BUCKET_ROWS));
         for row in &mut rows {
@@ -285,6 +295,17 @@ impl LocatorDraft {
     }
 }
 
+/// Returns the length of a row without decoding it. `bytes` begins after the row's tag. For an incomplete row, the result
+/// exceeds the length of `bytes`.
+fn row_bytes(bytes: &[u8]) -> usize {
+    let (mut end, mut varints) = (size_of::<u32>(), 0);
+    while varints < ROW_VARINTS {
+        varints += usize::from(bytes.get(end).is_none_or(|byte| *byte < 0x80));
+        end += 1;
+    }
+    end
+}
+
 fn encode_head(locator: &Locator) -> BytesMut {
     let (mut head, last) = (BytesMut::new(), locator.last);
     put_varints(
@@ -306,7 +327,7 @@ fn encode_head(locator: &Locator) -> BytesMut {
 }
 
 fn length_as_u32(len: usize) -> u32 {
-    u32::try_from(len).expect("a locator covers one index segment at most, which is far below 4 GiB")
+    u32::try_from(len).expect("a locator covers about as much as a full index segment, far below 4 GiB")
 }
 
 /// Reads `len` bytes of `file` at `position`. Checks `len` against the file's size before allocating, because `len` may

@@ -17,7 +17,7 @@ use crate::{
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
-/// A topic is *dense* if it has more than this many bytes in a range of log entries. The index of record positions (the
+/// A topic is *dense* if it has more than this many bytes in an index segment. The index of record positions (the
 /// locator) leaves such topics out. Their readers load whole entries, which wastes little, because much of the data is
 /// theirs.
 pub(super) const DENSE_BYTES: usize = 1 << 20;
@@ -26,10 +26,12 @@ const STEP_BYTES: usize = 1 << 20;
 pub(super) struct Scan {
     reader: LiveReader,
     next_index: u64,
-    /// The tables of the index segment that contains the scanned entries. `None` until that segment is sealed.
+    /// The last log index of each sealed index segment among the entries.
+    segment_ends: Vec<u64>,
+    /// The tables of the index segment that is being scanned. `None` until that segment is sealed.
     tables: Option<Tables>,
     draft: LocatorDraft,
-    /// The number of bytes scanned so far for each topic, keyed by the topic's tag.
+    /// The number of bytes scanned so far in this segment for each topic, keyed by the topic's tag.
     topic_bytes: HashMap<u32, usize>,
     dense_tags: Vec<u32>,
 }
@@ -49,9 +51,13 @@ fn non_queue_topic<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
 }
 
 impl Scan {
-    /// Starts a scan of `entries`, which must belong to one index segment. If this function or a later step fails with
-    /// `NotFound`, the entries have been deleted.
+    /// Starts a scan of `entries`, which are sealed index segments or a part of the growing one. If this function or a
+    /// later step fails with `NotFound`, the entries have been deleted.
     pub(super) fn new(reader: LiveReader, entries: RangeInclusive<u64>) -> io::Result<Self> {
+        let segment_ends = (reader.state.read().index.segments())
+            .map(|meta| meta.last.index)
+            .filter(|end| entries.contains(end))
+            .collect();
         let (first, last) = entries.into_inner();
         let place = reader.log.places_of(&reader.log.read(last, last + 1, 0)?)?.pop();
         let last = place.ok_or_else(|| entry_deleted_error(last))?;
@@ -59,6 +65,7 @@ impl Scan {
             draft: LocatorDraft::new(first, last, reader.log.hash_at(last)?),
             reader,
             next_index: first,
+            segment_ends,
             tables: None,
             topic_bytes: HashMap::new(),
             dense_tags: Vec::new(),
@@ -78,14 +85,24 @@ impl Scan {
                 &Entry::decode_stored(stored.bytes).map_err(invalid_data_error)?,
                 place,
             )?;
+            if self.segment_ends.binary_search(&self.next_index).is_ok() {
+                self.end_segment();
+            }
             self.next_index += 1;
         }
         if self.next_index < end {
             return Ok(Some(self));
         }
-        self.dense_tags.sort_unstable();
-        self.draft.remove_topics(&self.dense_tags);
+        self.end_segment();
         self.reader.index.save_locator(self.draft).map(|()| None)
+    }
+
+    fn end_segment(&mut self) {
+        self.dense_tags.sort_unstable();
+        self.draft.end_segment(&self.dense_tags);
+        self.dense_tags.clear();
+        self.topic_bytes.clear();
+        self.tables = None;
     }
 
     fn add_entry(&mut self, entry: &Entry, place: FramePosition) -> io::Result<()> {

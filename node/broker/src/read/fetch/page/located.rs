@@ -62,7 +62,12 @@ impl Page {
         locator
     }
 
-    fn add_rows(&mut self, reader: &LiveReader, locator: &Locator, topic: TopicHash) -> Result<(), Damage> {
+    fn add_rows(
+        &mut self,
+        reader: &LiveReader,
+        locator: &Arc<Locator>,
+        topic: TopicHash,
+    ) -> Result<(), Damage> {
         let rows = reader.index.locate(locator, topic, self.unread.next_offset())?;
         while !self.is_full()
             && let Some(offsets) = self.unread.front()
