@@ -10,6 +10,7 @@
 mod collector;
 mod deletions;
 mod matching;
+mod one_of_each;
 mod page;
 mod pattern_start;
 mod places;

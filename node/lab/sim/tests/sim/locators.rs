@@ -251,3 +251,74 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
     });
     assert_eq!(failure, None);
 }
+
+/// A chat has many small index segments. With a locator for each, every message cost a lookup in another file.
+#[test]
+fn small_segments_share_a_locator() {
+    let failure = failure(5, async |mut case| {
+        let count = |case: &Case<'_>| (case.files(".part").len(), case.files(".tmp").len());
+        let before = count(&case);
+        for number in 0..TOPICS * ROUNDS {
+            ask(case.cluster, &format!("PUB t{} x", number % TOPICS), 1).await;
+        }
+        case.cluster.hosts[0].set_free_bytes(Some(100 << 20));
+        sleep(LOCATOR_REBUILD_TIME).await;
+        case.expected = read_all(case.cluster).await.0;
+        case.cluster.hosts[0].set_free_bytes(None);
+        case.assert_recovers("small segments").await;
+        let after = count(&case);
+        let (segments, locators) = (after.0 - before.0, after.1.saturating_sub(before.1));
+        assert!(3 * locators < 2 * segments, "{locators} for {segments} segments");
+        let old = case.files(".tmp");
+        case.restart(ProcessEnd::Kill).await;
+        assert!(old.keys().all(|path| case.files(".tmp").contains_key(path)));
+        leader(case.cluster).erase().await.expect("the erasure begins");
+        case.assert_recovers("an erasure").await;
+        assert!(old.keys().all(|path| !case.files(".tmp").contains_key(path)));
+    });
+    assert_eq!(failure, None);
+}
+
+/// A list once loaded a whole log entry for each of its conversations, every time.
+#[test]
+fn a_list_loads_only_its_last_messages_and_only_once() {
+    let failure = failure(6, async |case| {
+        let cluster = case.cluster;
+        for round in 0..ROUNDS {
+            let publish = |person| format!("PUB dm:a{person}:b{round} first{:-<60}", "");
+            let commands: Vec<_> = (0..TOPICS).map(publish).collect();
+            ask(cluster, &commands.join("\n"), TOPICS).await;
+        }
+        case.restart(ProcessEnd::Kill).await;
+        let list = async |person: usize| {
+            ask(cluster, &format!("CONVERSATIONS a{person}"), 1)
+                .await
+                .concat()
+        };
+        let read_bytes = || cluster.hosts[0].disk().counts().read_bytes;
+        for max_bytes in [MAX_READ_BYTES, 0] {
+            let mut costs = Vec::new();
+            for person in 0..TOPICS {
+                let before = read_bytes();
+                assert_eq!(list(person).await.matches("first").count(), ROUNDS);
+                costs.push(read_bytes() - before);
+            }
+            costs.sort_unstable();
+            assert!(costs[TOPICS / 2] <= max_bytes, "{costs:?}");
+        }
+        // The cached messages are outdated by a newer one, by another one at the same offset, and by a purge.
+        for command in [
+            "PUB dm:a0:b0 second",
+            "TOPIC dm:a0:b1 --delete",
+            "TOPIC dm:a0:b1 --create --from-one",
+            "PUB dm:a0:b1 second",
+            "TOPIC dm:a0:b2 --purge",
+        ] {
+            ask(cluster, command, 1).await;
+        }
+        let page = list(0).await;
+        let counts = ["first", "second"].map(|text| page.matches(text).count());
+        assert_eq!(counts, [ROUNDS - 3, 2], "{page}");
+    });
+    assert_eq!(failure, None);
+}
