@@ -1,14 +1,17 @@
-"""A single node in a folder of its own, and connections to its ports. Needs Linux."""
+"""The measured node, which is the first of its cluster, and connections to its ports. Needs Linux."""
 
+import contextlib
 import itertools
 import json
 import os
 import socket
 import time
+import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
-from nodes import Nodes
+from nodes import Nodes, wait_for
 
 
 class Connection:
@@ -17,7 +20,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.lines = self.socket.makefile("rb", 1 << 20)
 
-    def until(self, start: bytes) -> bytes:
+    def until(self, start: bytes | tuple[bytes, ...]) -> bytes:
         while not (line := self.lines.readline()).startswith(start):
             if not line or line.startswith((b"ERR", b"-ERR")):
                 raise ConnectionError(line)
@@ -28,6 +31,13 @@ class Connection:
     def ask(self, command: str) -> bytes:
         self.socket.sendall(command.encode() + b"\n")
         return self.until(b"OK")
+
+    def whole_answer(self, command: str) -> bytes:
+        self.socket.sendall(command.encode() + b"\n")
+        lines = [self.until((b"RECORD", b"OK"))]
+        while not lines[-1].startswith(b"OK"):
+            lines.append(self.until((b"RECORD", b"OK")))
+        return b"".join(lines)
 
     def ask_all(self, commands: Iterable[str]) -> None:
         rest = iter(commands)
@@ -46,15 +56,16 @@ class Connection:
 
 
 class Node:
-    def __init__(self, binary: str, folder: Path, port: int) -> None:
-        self.nodes = Nodes(folder.absolute(), 1, port, has_nats=True)
-        self.binary, self.folder, self.port = Path(binary).absolute(), folder, port
+    def __init__(self, binary: str, folder: Path, port: int, count: int = 1) -> None:
+        self.nodes = Nodes(folder.absolute(), count, port, has_nats=True)
+        self.binary, self.data, self.port = Path(binary).absolute(), folder / "n0", port
         self.start()
 
     def start(self) -> float:
         """Starts the node, and returns the seconds until it acknowledges its first publish."""
         began = time.monotonic()
-        self.nodes.start(program=self.binary, options=["--data-root", self.nodes.folder])
+        stopped = [at for at in range(len(self.nodes.ports)) if at not in self.nodes.processes]
+        self.nodes.start(*stopped, program=self.binary, options=["--data-root", self.nodes.folder])
         self.process = self.nodes.processes[0]
         while True:
             try:
@@ -72,12 +83,33 @@ class Node:
 
     def restart(self) -> float:
         """Kills the node, and starts it without any of its files in the page cache."""
-        self.kill()
-        for path in filter(Path.is_file, self.folder.rglob("*")):
+        self.nodes.kill(0)
+        for path in filter(Path.is_file, self.data.rglob("*")):
             with path.open("rb") as file:
                 os.fsync(file)
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         return self.start()
+
+    def fill_page_cache(self) -> None:
+        for path in filter(Path.is_file, self.data.rglob("*")):
+            # The running node may have replaced the file.
+            with contextlib.suppress(FileNotFoundError):
+                path.read_bytes()
+
+    def catch_up(self) -> float:
+        """Waits until the node answers a strong read, and returns the seconds that this took."""
+        began, self.line = time.monotonic(), Connection(self.port)
+        wait_for("the node catches up", lambda: self.line.ask("READ started --last 1"))
+        return time.monotonic() - began
+
+    @staticmethod
+    def status(port: int) -> dict[str, Any]:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port + 100}/status") as answer:
+            return dict(json.load(answer))
+
+    def leader_port(self) -> int:
+        ports = self.nodes.ports
+        return wait_for("a leader", lambda: [port for port in ports if self.status(port)["role"] == "leader"])[0]
 
     def stream(self) -> Connection:
         """Creates the stream S over `s.>`, and returns a connection to the NATS port."""
