@@ -96,12 +96,14 @@ pub async fn publish(
     #[server(default)] sender: Option<String>,
     #[server(default)] message_id: Option<String>,
     #[server(default)] exact: Option<bool>,
+    #[server(default)] seen: Option<u64>,
 ) -> Result<PublishReport, ApiError> {
     let request = wiber_api::service::PublishRequest {
         message,
         sender,
         message_id,
         exact: exact.unwrap_or(false),
+        seen,
     };
     to_api_result(on_server::cluster_service()?.publish(convo, request).await)
 }

@@ -150,20 +150,22 @@ test('two people talk through two gateways, until one of them is removed', { tag
   await guide.open(bob, 'bob', 1);
 });
 
-test('a message without an answer is not sent again, and the dashboard counts users and refusals', { tag: '@more' }, async ({ guide, page, context }) => {
+test('a message without an answer is stored once, the page lists once for each connection, and the dashboard counts users and refusals', { tag: '@more' }, async ({ guide, page, context }) => {
   const { cluster } = guide;
   const messages = Array.from({ length: 35 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
   await fetch(`${cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
   const token = await guide.run(WIBER, 'token', 'ada');
   await page.route('**/token?*', (route) => route.fulfill({ body: token }));
-  let sends = 0;
+  const sends: string[] = [];
+  let lists = 0;
   await page.routeWebSocket(/connection/, (socket) => {
     const server = socket.connectToServer();
     socket.onMessage((frame) => {
-      if (frame.includes('"method":"send"')) sends++;
+      sends.push(...(String(frame).match(/"seen":\d+/g) ?? []));
+      if (frame.includes('"method":"conversations"')) lists++;
       server.send(frame);
     });
-    server.onMessage((frame) => (frame.includes('"duplicate"') ? socket.close({ code: 3000 }) : socket.send(frame)));
+    server.onMessage((frame) => (frame.includes('"duplicate":false') ? socket.close({ code: 3000 }) : socket.send(frame)));
   });
   await guide.open(page, 'ada', 0);
   await page.getByRole('link', { name: 'bob (35)' }).click();
@@ -172,7 +174,9 @@ test('a message without an answer is not sent again, and the dashboard counts us
   await enter(page, 'Message', 'once');
   await expect(page.locator('#messages li')).toHaveText([...messages.map((_, number) => `${number}`), 'once']);
   await expect(page.locator('#unsent li')).toHaveCount(0);
-  expect(sends).toBe(1);
+  expect(sends).toEqual(['"seen":35', '"seen":35']);
+  await expect(page.locator('#list li')).toHaveText(['bobonce']);
+  expect(lists).toBeLessThanOrEqual(2);
 
   const dashboard = await context.newPage();
   const card = dashboard.locator('.app-users');

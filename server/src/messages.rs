@@ -13,7 +13,7 @@ use wiber_client::{
 };
 
 pub(crate) use self::text::message_view;
-use self::text::{exact_publish, stored_text};
+use self::text::{direct_message, exact_publish, stored_text};
 use crate::{
     cluster::Cluster,
     connections::Connection,
@@ -117,7 +117,13 @@ impl Messages {
         let is_new_id = given_id.is_none();
         // Choose the id here, so that the error answer can contain it if the result is unknown.
         let id = given_id.unwrap_or_else(|| self.client.make_id());
-        let published = if request.exact {
+        let published = if let Some(message) = direct_message(convo, &request)
+            && let sent = self.client.send_direct(&message.id(&id).deadline(CHANGE_TIMEOUT)).await
+            // The dashboard also works with nodes before 0.5.0, which lack `seen`.
+            && !sent.as_ref().is_err_and(|error| error.refusal() == Some(Refusal::Unsupported))
+        {
+            sent
+        } else if request.exact {
             let publish = exact_publish(convo, &text, &request)
                 .id(&id)
                 .deadline(CHANGE_TIMEOUT);
@@ -340,6 +346,10 @@ pub(crate) fn outcome_unknown(reason: &str, id: &str) -> String {
 fn publish_error(error: PublishError, id: String) -> PublishFailure {
     if let Some(full @ Refusal::TopicFull) = error.refusal() {
         return ServiceError::TopicFull(format!("Not published: {full}.")).into();
+    }
+    if error.refusal() == Some(Refusal::UnknownSeen) {
+        let detail = "The conversation has changed too much to tell whether this message is stored. Send it again if it is missing.";
+        return ServiceError::IdConflict(detail.to_owned()).into();
     }
     PublishFailure::Rejected(match error {
         PublishError::IdConflict { id } => {

@@ -12,33 +12,43 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
-use wiber_client::{Client, ReadError};
+use wiber_client::{
+    Client,
+    calls::{CallError, NewsCursor},
+};
 pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
+    calls::{Call, Changes, Reply, Summary},
     conversation::{people_of, sorted_topic},
     denial,
     gateway::UserOutage,
-    people::{NewsPage, Removal},
+    people::Removal,
 };
 
 pub(crate) use self::presence::SocketIdentity;
 use self::presence::{HEARTBEAT_INTERVAL, NoticeKind, Presence};
 
-/// Changes to conversations and to presence are batched for this long. So a busy gateway handles at most 50 batches of
-/// each kind per second.
+/// Changes to presence are batched for this long. So a busy gateway sends at most 50 batches per second.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of presence frames that are sent per round. This limits presence traffic to 6 MB a second. Further
 /// changes wait for the next round.
 const FRAMES_PER_ROUND: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How long a user waits for the first contact between this gateway and the cluster.
+/// How long a user waits for the first contact between this gateway and the cluster, and for the check of removals.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An event that the gateway forwards to its sockets, if it concerns any of them.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     /// A conversation of `user` has changed.
-    News { user: &'a str, news: &'a News },
+    News {
+        user: &'a str,
+        news: &'a News,
+        is_quiet: bool,
+        summary: Option<&'a Arc<Summary>>,
+    },
+    /// A topic has become a queue.
+    Queue(&'a str),
     /// Some news was lost, so all users must list their conversations again.
     NewsLost,
     /// Some users were removed. Call [`People::is_removed`] to check a particular user.
@@ -155,7 +165,8 @@ impl People {
         {
             return Err(NotAdmitted::Unavailable);
         }
-        let removal = Box::pin(self.shared.client.removal_of(user))
+        let (call, until) = (Call::Removal(user.to_owned()), Instant::now() + START_TIMEOUT);
+        let removal = Box::pin(self.shared.client.call(call, until, &mut 0, Reply::removal))
             .await
             .map_err(|error| {
                 tracing::debug!("cannot check whether a user was removed: {error}");
@@ -209,19 +220,18 @@ impl People {
 
 impl Shared {
     async fn follow_news(self: Arc<Self>, sink: Sink) {
-        let (mut feed, mut failures) = (self.client.follow_news(), 0_u64);
+        let (mut cursor, mut failures) = (NewsCursor::default(), 0_u64);
         loop {
-            let next = feed.next().await;
+            let next = self.client.next_changes(&mut cursor).await;
             *self.outage.lock() = next.as_ref().err().map(|error| match error {
-                ReadError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
+                CallError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
                 _ => UserOutage::Unavailable,
             });
             match next {
                 Ok(page) => {
                     failures = 0;
                     self.follows_news.send_replace(true);
-                    self.dispatch_news(&page, &sink);
-                    sleep(BATCH_INTERVAL).await;
+                    self.dispatch_news(page, &sink);
                 }
                 Err(error) => {
                     failures += 1;
@@ -238,7 +248,7 @@ impl Shared {
         }
     }
 
-    fn dispatch_news(&self, page: &NewsPage, sink: &Sink) {
+    fn dispatch_news(&self, page: Changes, sink: &Sink) {
         for Admission { key, removed_ms } in page.removals.iter().map(Admission::from) {
             let mut removals = self.removals.lock();
             let known = removals.entry(key).or_default();
@@ -251,12 +261,23 @@ impl Shared {
             tracing::warn!("this gateway has missed news of conversations; its users will list them again");
             sink(Event::NewsLost);
         }
-        for news in &page.news {
+        for name in &page.queues {
+            sink(Event::Queue(name));
+        }
+        let rows: Vec<_> = page.rows.into_iter().map(Arc::new).collect();
+        for &(ref news, is_quiet) in &page.news {
+            let summary =
+                (rows.binary_search_by_key(&&*news.channel, |row| &row.topic).ok()).map(|at| &rows[at]);
             // A conversation's topic names its two users in sorted order. Skip a topic with the names reversed: the
             // users have no right to read it, so they must not be notified.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
-                    sink(Event::News { user, news });
+                    sink(Event::News {
+                        user,
+                        news,
+                        is_quiet,
+                        summary,
+                    });
                 }
             }
         }

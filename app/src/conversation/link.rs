@@ -289,7 +289,7 @@ async fn send_saved_outbox(key: &str, convo: &str) {
         .next()
         .filter(|next| next.message_id != stored)
     {
-        match try_publish(convo, &next.message_id, next.sender, next.text, true).await {
+        match try_publish(convo, &next.message_id, next.sender, next.text, next.seen).await {
             Ok(_) => {
                 let mut left = keep::load_unconfirmed(key);
                 left.retain(|message| message.message_id != next.message_id);
@@ -304,9 +304,7 @@ async fn send_saved_outbox(key: &str, convo: &str) {
 
 async fn send(message: OutgoingMessage, convo: &str, context: Context) {
     let id = message.message_id;
-    // Mark the sent message as read, unless this conversation is shown inside the messenger page. That page already
-    // marks every message that it shows.
-    let answer = try_publish(convo, &id, message.sender, message.text, context.seat.is_none()).await;
+    let answer = try_publish(convo, &id, message.sender, message.text, message.seen).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.handle_publish_answer(&id, &status, now_us()),
         Err(error) if error.is_refusal() => transcript.mark_refused(&id, &error.detail),
@@ -314,22 +312,21 @@ async fn send(message: OutgoingMessage, convo: &str, context: Context) {
     });
 }
 
-/// Makes one attempt to publish a message, and returns the node's answer. If `marks` is true, a stored message is also
-/// marked as read for its sender.
+/// Makes one attempt to publish a message, and returns the node's answer.
 async fn try_publish(
     convo: &str,
     id: &str,
     sender: String,
     text: String,
-    marks: bool,
+    seen: u64,
 ) -> Result<String, api::ApiError> {
-    let convo = convo.to_owned();
     let publish = api::publish(
-        convo.clone(),
+        convo.to_owned(),
         text,
-        Some(sender.clone()),
+        Some(sender),
         Some(id.to_owned()),
         Some(true),
+        Some(seen),
     );
     let Either::Left((answer, _)) = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await
     else {
@@ -337,16 +334,7 @@ async fn try_publish(
             "The gateway did not answer within 10 seconds.".to_owned(),
         ));
     };
-    let status = answer?.status;
-    let offset = super::delivery::parse_receipt(&status).and_then(|receipt| receipt.offset);
-    if let Some(offset) = offset.filter(|_| marks && super::side_of(&convo, &sender).is_some()) {
-        spawn_local(async move {
-            if let Err(error) = super::mark_read(&convo, &sender, offset).await {
-                leptos::logging::warn!("a sent message counts as unread: {error}");
-            }
-        });
-    }
-    Ok(status)
+    Ok(answer?.status)
 }
 
 /// Returns a unique message id: 128 random bits in hex.

@@ -231,6 +231,7 @@ impl Transcript {
             message_id,
             sender: sender.to_owned(),
             text: text.to_owned(),
+            seen: self.expected_offset() - 1,
             delivery: Delivery::Waiting,
             sent: 0,
             first_sent_us: None,
@@ -315,6 +316,7 @@ impl Transcript {
                 sender: outgoing.sender.clone(),
                 text: outgoing.text.clone(),
                 sent: outgoing.sent,
+                seen: outgoing.seen,
             })
             .collect()
     }
@@ -324,12 +326,13 @@ impl Transcript {
         for kept in unconfirmed {
             let sent = kept.sent;
             if self.queue(kept.message_id, &kept.sender, &kept.text).is_ok()
-                && sent > 0
                 && let Some(outgoing) = self.outbox.back_mut()
             {
-                outgoing.sent = sent;
-                let why = "The page was closed before the answer arrived.".to_owned();
-                outgoing.delivery = Delivery::Unknown { sent, why };
+                (outgoing.sent, outgoing.seen) = (sent, kept.seen);
+                if sent > 0 {
+                    let why = "The page was closed before the answer arrived.".to_owned();
+                    outgoing.delivery = Delivery::Unknown { sent, why };
+                }
             }
         }
     }

@@ -7,13 +7,16 @@ pub(crate) mod delayed;
 pub mod fetch;
 mod find;
 pub(crate) mod live;
+pub(crate) mod old_markers;
 pub mod own_writes;
 mod read_index;
 pub mod render;
+mod rounds;
 pub(crate) mod standing;
 pub mod start;
 mod subjects;
 mod sweeps;
 pub(crate) mod topics;
+mod visit;
 
-pub use read_index::ReadIndexError;
+pub use crate::replica::ReadIndexError;

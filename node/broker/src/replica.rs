@@ -56,6 +56,8 @@ pub struct Replica {
     /// When a majority last confirmed that this node has all committed entries. All requests that wait for a job reuse
     /// this confirmation, so that each need not ask the majority itself.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
+    /// The newest round, and whether it has begun.
+    pub(crate) read_round: Mutex<Option<(ReadRound, bool)>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<EntryCache>,
     pub(crate) rates: Arc<Rates>,
@@ -92,6 +94,17 @@ pub struct Replica {
     pub(crate) stopping: AtomicBool,
     pub(crate) backups: Arc<crate::backups::Backups>,
 }
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadIndexError {
+    #[error("no leader is known")]
+    NoLeader,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// One request for the read index, which several reads share. It has its result once this node has applied that index.
+pub(crate) type ReadRound = watch::Receiver<Option<Result<(), ReadIndexError>>>;
 
 /// The reasons why a node serves no clients although it is in a cluster. Several reasons can apply at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 
 mod access;
 mod audit;
+mod calls;
 mod consumers;
 mod controls;
 mod conversations;
@@ -36,6 +37,7 @@ use parking_lot::Mutex;
 use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
+    calls::{CallError, Calls, Served},
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     conversations::{ConversationWatch, NotStored},

@@ -41,9 +41,15 @@ enum Action {
         pair: Pair,
         /// The message
         text: String,
-        /// Store the message once, however often it is sent with this id within ten minutes
+        /// Store the message once, however often it is sent with this id within ten minutes, or at any time with --seen
         #[arg(long, value_parser = topic::id)]
         id: Option<String>,
+        /// The newest offset that the sender had read when writing. Later messages stay unread
+        #[arg(long, value_name = "OFFSET")]
+        seen: Option<u64>,
+        /// Store a message that is never unread and never the last line of the list
+        #[arg(long)]
+        quiet: bool,
     },
     /// List a person's conversations, newest first, with their unread counts
     #[command(after_help = exit_codes!("if a node answered", "if none did"))]
@@ -123,8 +129,18 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.action {
-            Action::Send { pair, text, id } => {
+            Action::Send {
+                pair,
+                text,
+                id,
+                seen,
+                quiet,
+            } => {
                 let message = DirectMessage::new(&pair.person, &pair.other, text).map_err(wrong)?;
+                let message = seen
+                    .iter()
+                    .copied()
+                    .fold(message.quiet(*quiet), DirectMessage::seen);
                 send(
                     &client,
                     message,

@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{
+    calls::{Declined, NewMessage, Position},
     conversation::{ConversationPage, HEADER_SENDER, Mark, topic_of},
     line::{ConversationCommand, ConversationQuery, ConversationReply, LineError},
 };
 
 use crate::{
-    Client, Publish, PublishError, Published, ReadError,
+    Client, DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published, ReadError,
     backoff::Backoff,
+    calls::CallError,
     gathered::Batchable,
     link::Answer,
     own_connection::{ask_node, judge_reply},
     read::ReadVerdict,
     reasons::{Reason, Reasons},
+    refusal::{UNKNOWN_SEEN, explain_answer},
     wire::Wire,
 };
 
@@ -28,9 +31,9 @@ const KEEPALIVES_BEFORE_PROBE: u32 = 2;
 /// A message from one person to another, for [`Client::send_direct`].
 #[derive(Clone, Debug)]
 pub struct DirectMessage {
-    from: String,
-    topic: String,
-    publish: Publish,
+    message: NewMessage,
+    id: Option<String>,
+    deadline: Duration,
 }
 
 impl DirectMessage {
@@ -41,40 +44,93 @@ impl DirectMessage {
         if text.trim().is_empty() {
             return Err(LineError::Usage("the message is empty"));
         }
-        let publish = Publish::new(&topic, format!("{from}: {text}")).header(HEADER_SENDER, from);
-        Ok(Self {
-            from: from.to_owned(),
+        let message = NewMessage {
             topic,
-            publish,
+            person: from.to_owned(),
+            body: format!("{from}: {text}").into(),
+            ..NewMessage::default()
+        };
+        Ok(Self {
+            message,
+            id: None,
+            deadline: DEFAULT_PUBLISH_DEADLINE,
         })
+    }
+
+    /// Sends the message to another spelling of the conversation's topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_topic(mut self, topic: &str) -> Self {
+        topic.clone_into(&mut self.message.topic);
+        self
     }
 
     /// Returns the topic of the conversation.
     pub fn topic(&self) -> &str {
-        &self.topic
+        &self.message.topic
     }
 
     /// See [`Publish::id`].
     #[must_use]
     pub fn id(mut self, id: &str) -> Self {
-        self.publish = self.publish.id(id);
+        self.id = Some(id.to_owned());
         self
     }
 
     /// See [`Publish::deadline`].
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.publish = self.publish.deadline(deadline);
+        self.deadline = deadline;
+        self
+    }
+
+    /// Names the newest offset that the sender had read when writing. The sender's marker then moves only that far, and
+    /// over the sender's own messages. A repeat with the same id and offset is recognised however late it comes. If the
+    /// cluster cannot tell, the error is [`crate::Refusal::UnknownSeen`].
+    #[must_use]
+    pub fn seen(mut self, offset: u64) -> Self {
+        self.message.seen = Some(Position {
+            offset,
+            epoch: String::new(),
+        });
+        self
+    }
+
+    /// Makes the message quiet: it is stored and delivered, but is never unread or the last line of the conversation.
+    #[must_use]
+    pub fn quiet(mut self, is_quiet: bool) -> Self {
+        self.message.is_quiet = is_quiet;
         self
     }
 }
 
 impl Client {
-    /// Stores a message, and moves the sender's read marker to that message. If moving the marker fails, the error is logged
-    /// and the send still succeeds.
+    /// Stores a message, and moves the sender's read marker to that message, or as far as [`DirectMessage::seen`] says.
     pub async fn send_direct(&self, message: &DirectMessage) -> Result<Published, PublishError> {
-        let DirectMessage { from, topic, publish } = message;
-        let published = self.send(publish).await?;
+        let (until, mut new) = (Instant::now() + message.deadline, message.message.clone());
+        new.id = message.id.clone().unwrap_or_else(|| self.make_id());
+        let rejected = |line: &str| Err(PublishError::Rejected(explain_answer(line)));
+        match Box::pin(self.send_as_person(new.clone(), until, &mut 0)).await {
+            Ok(result) => result,
+            Err(CallError::OldNodes) if new.seen.is_none() && !new.is_quiet => {
+                Box::pin(self.send_to_old_nodes(&new, until)).await
+            }
+            Err(CallError::OldNodes) => rejected("ERR unknown"),
+            Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => rejected(UNKNOWN_SEEN),
+            Err(error @ CallError::Declined(Declined::NeedsFormat)) => {
+                rejected(&format!("ERR needs_upgrade {error}"))
+            }
+            Err(CallError::Rejected(reason)) => Err(PublishError::Rejected(reason)),
+            Err(CallError::Unknown(reason)) => Err(PublishError::Unknown(reason)),
+            Err(error) => Err(PublishError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Nodes before 0.5.0 take the message and the marker as two commands.
+    async fn send_to_old_nodes(&self, new: &NewMessage, until: Instant) -> Result<Published, PublishError> {
+        let (topic, from) = (&new.topic, &new.person);
+        let publish = Publish::new(topic, new.body.clone()).header(HEADER_SENDER, from);
+        let published = self.inner.send_one(&publish, &new.id, until).await?;
         if let Some(offset) = published.offset
             && let Ok(Err(error)) = timeout(READ_MARKER_TIMEOUT, self.mark_read(topic, from, offset)).await
         {

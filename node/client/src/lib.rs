@@ -43,6 +43,9 @@
 mod attempts;
 mod backoff;
 mod batch;
+mod call_link;
+#[doc(hidden)]
+pub mod calls;
 mod connect;
 mod connection_error;
 mod conversations;
@@ -192,6 +195,8 @@ struct Inner {
     nodes: Nodes,
     /// The index of the last node that answered successfully. Each command goes to this node first.
     preferred: AtomicUsize,
+    /// The index of the node that gets [`calls`] first. It is the leader if the client reaches it.
+    called: AtomicUsize,
     /// A random number that is the first part of every message id made by this client.
     producer: u64,
     /// The number of message ids made so far.
@@ -237,6 +242,7 @@ impl Client {
                 dialer,
                 nodes,
                 preferred: AtomicUsize::new(0),
+                called: AtomicUsize::new(0),
                 producer: outside.random_u64(),
                 outside,
                 sequence: AtomicU64::new(0),

@@ -10,6 +10,7 @@ use tokio::{
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
 use crate::{
+    call_link::CallLink,
     dialer::{ConnectionPurpose, Dialer},
     link::Link,
     reasons::Reason,
@@ -21,6 +22,7 @@ use crate::{
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
+    pub(crate) calls: std::sync::OnceLock<CallLink>,
     /// Lets only one call at a time ask this node to revoke the client's lost connections. Later calls wait, and then
     /// find that the work is already done.
     pub(crate) revocation_turn: Semaphore,
@@ -65,6 +67,7 @@ impl Nodes {
             nodes.push(Arc::new(Node {
                 spec: spec.clone(),
                 publishes: Link::open(spec, dialer, ConnectionPurpose::Changes),
+                calls: std::sync::OnceLock::new(),
                 revocation_turn: Semaphore::new(1),
                 spare: IdleConnections::default(),
                 has_newest: Mutex::default(),

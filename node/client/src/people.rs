@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
-    gateway::{GatewayCommand, GatewayReply},
+    gateway::Refusing,
     line::{Consistency, ConversationQuery, LineError},
     people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
 };
@@ -139,18 +139,13 @@ impl Client {
         protected.map_or(Ok(erased), |reason| Err(UserError::Rejected(reason)))
     }
 
-    /// Sends a gateway's command to one node. Returns `None` if that node is older than 0.5.0, and lacks the command.
+    /// Tells one node why a gateway refuses all users. A node before 0.5.0 ignores it.
     #[doc(hidden)]
-    pub async fn ask_as_gateway(&self, command: &GatewayCommand) -> Result<Option<GatewayReply>, ReadError> {
-        let consistency = match command {
-            GatewayCommand::Deletions(_) => Consistency::Strong,
-            GatewayCommand::Refusing(_) => Consistency::Local,
-        };
-        let parse =
-            |line: &str| (GatewayReply::parse(line).map(Some)).or(is_from_old_node(line).then_some(None));
+    pub async fn report_refusing(&self, command: Refusing) -> Result<(), ReadError> {
+        let parse = |line: &str| (line == Refusing::NOTED || is_from_old_node(line)).then_some(());
         let judge = |Answer { reply, .. }| judge_reply(&reply, parse);
         self.inner
-            .ask_in_turn(&command.line()?.into(), consistency, judge)
+            .ask_in_turn(&command.line().into(), Consistency::Local, judge)
             .await
     }
 

@@ -371,14 +371,27 @@ impl Inner {
         verbs: FormatRequirement,
         until: Instant,
     ) -> PublishResult {
-        let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
+        let judge =
+            |answer: &Answer, may_be_stored| self.judge_attempt(id, expect, &answer.reply, may_be_stored);
+        self.retry_job_command(command, verbs, until, judge).await?
+    }
+
+    /// Like [`Self::judge_publish`], after earlier attempts that `may_be_stored`.
+    pub(crate) fn judge_attempt(
+        &self,
+        id: &str,
+        expect: Option<u64>,
+        line: &str,
+        may_be_stored: bool,
+    ) -> Outcome<PublishResult> {
+        match self.judge_publish(id, line) {
             // The topic has not reached the expected offset yet. An earlier attempt might still be on its way, and
             // succeed once it has. So report the outcome as unknown.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {
                 Outcome::Unknown {
-                    reason: Reason::from_error_line(&answer.reply),
+                    reason: Reason::from_error_line(line),
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
@@ -390,10 +403,9 @@ impl Inner {
                 | PublishError::Rejected(_)
                 | PublishError::TooLarge { .. }
                 | PublishError::TooManyTopics { .. },
-            )) if may_be_stored => Outcome::Done(Err(PublishError::Unknown(answer.reply.clone()))),
+            )) if may_be_stored => Outcome::Done(Err(PublishError::Unknown(line.to_owned()))),
             outcome => outcome,
-        };
-        self.retry_job_command(command, verbs, until, judge).await?
+        }
     }
 
     pub(crate) fn judge_publish(&self, id: &str, line: &str) -> Outcome<PublishResult> {

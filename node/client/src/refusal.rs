@@ -6,6 +6,7 @@ use wiber_protocol::line::Reply;
 
 use crate::link::OLDER_FORMAT;
 
+pub(crate) const UNKNOWN_SEEN: &str = "ERR unknown_seen";
 const UNSUPPORTED_TEXT: &str = "ERR unsupported";
 
 /// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
@@ -47,6 +48,12 @@ pub enum Refusal {
     /// The queue of a job does not exist.
     #[error("the queue does not exist; declare it")]
     NoQueue,
+    /// The cluster cannot tell whether a message with [`crate::DirectMessage::seen`] is a repeat. This call stored nothing.
+    #[error(
+        "`seen` is past the end, or the messages after it are deleted or too many to search; read the conversation, and \
+         send the message with its newest offset if it is missing"
+    )]
+    UnknownSeen,
 }
 
 fn describe_key_value(offset: u64) -> String {
@@ -70,6 +77,7 @@ impl Refusal {
             Reply::NoSuchGroup { .. } => Self::NoQueue,
             _ if line == OLDER_FORMAT => Self::OlderFormat,
             _ if line == UNSUPPORTED_TEXT => Self::Unsupported,
+            _ if line == UNKNOWN_SEEN => Self::UnknownSeen,
             _ => return None,
         })
     }

@@ -5,7 +5,9 @@
 //! the same types that the node encodes them with.
 
 pub mod address;
+pub mod calls;
 pub mod census;
+pub mod chat_op;
 pub mod clients;
 pub mod codec;
 pub mod config;

@@ -99,6 +99,11 @@ impl Record {
         self.extras.as_deref().unwrap_or(Extras::NONE)
     }
 
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let found = self.headers.iter().find(|(key, _)| key == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
     /// Returns the approximate size of the record in bytes. Numbers and the names of the topic and node are not
     /// counted.
     pub fn size_bytes(&self) -> usize {

@@ -46,7 +46,7 @@ const TAG_GAP: u8 = 20;
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
 
 /// The log format of new clusters.
-pub const NEWEST_LOG_FORMAT: u32 = 6;
+pub const NEWEST_LOG_FORMAT: u32 = 7;
 const _: () = assert!(
     crate::settings::newest_format() <= NEWEST_LOG_FORMAT,
     "a setting has a newer log format: raise `NEWEST_LOG_FORMAT`"

@@ -168,6 +168,7 @@ impl Reader<'_> {
                     NextAction::More => {}
                     NextAction::Finish => return true,
                     NextAction::Drop => return false,
+                    NextAction::Calls => return self.reply(PendingReply::Calls(input)).await.is_some(),
                 }
             }
             // Publishes that arrived together are submitted together.
@@ -177,7 +178,7 @@ impl Reader<'_> {
             match self.receive(&mut input, &mut lines).await {
                 NextAction::More => {}
                 NextAction::Finish => return true,
-                NextAction::Drop => return false,
+                NextAction::Drop | NextAction::Calls => return false,
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Answers the commands of one client in their order, and writes the output of its subscriptions in between.
 
+mod calls;
 mod conversations;
 mod follow;
 mod groups;
@@ -21,7 +22,7 @@ use wiber_broker::{
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
-    gateway::GatewayCommand,
+    gateway::Refusing,
     line::{
         Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply,
         ScheduleCommand, TopicDetails, WorkReply,
@@ -70,7 +71,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Gateway(Box<GatewayCommand>),
+    Refusing(Refusing),
     Jobs(Box<JobsCommand>),
     Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
@@ -82,6 +83,8 @@ pub(super) enum PendingReply {
     Quit,
     /// The client asks to multiplex several channels over this connection, so no further command lines follow.
     Channels(Input),
+    /// The client has sent `CALLS`, so frames follow.
+    Calls(Input),
 }
 
 impl PendingReply {
@@ -222,8 +225,9 @@ impl Responder<'_> {
                     Box::pin(self.answer_conversation_command(*command)).await?;
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
-                Some(PendingReply::Gateway(command)) => {
-                    Box::pin(self.answer_gateway_command(*command)).await?;
+                Some(PendingReply::Refusing(command)) => self.note_refusing(command),
+                Some(PendingReply::Calls(input)) => {
+                    return Box::pin(self.serve_calls(input)).await.map(|()| None);
                 }
                 Some(PendingReply::Jobs(command)) => {
                     Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?;

@@ -4,7 +4,7 @@
 //! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
-    gateway::GatewayCommand,
+    gateway::Refusing,
     line::{
         Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
         KeySubscribeCommand, LineError, PublishError, ReadCommand, ReceiptCommand, ScheduleCommand,
@@ -30,7 +30,8 @@ pub(super) enum Request<'a> {
     Schedule(Box<ScheduleCommand>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
-    Gateway(Box<GatewayCommand>),
+    Refusing(Refusing),
+    Calls,
     Connection(ConnectionCommand),
     Receipt(ReceiptCommand<'a>),
     Stop(StopCommand<'a>),
@@ -52,7 +53,8 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
         "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
-        "DELETIONS" | "REFUSING" => wrap(GatewayCommand::parse(line), Request::Gateway),
+        "REFUSING" => wrap(Refusing::parse(line), Request::Refusing),
+        "CALLS" => Some(Ok(Request::Calls)),
         "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Request::Connection),
         "RECEIPT" => Some(ReceiptCommand::parse(line).map(Request::Receipt)),
         "STOP" => Some(StopCommand::parse(line).map(Request::Stop)),

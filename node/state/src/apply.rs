@@ -10,6 +10,7 @@ mod gap;
 mod import;
 mod jobs;
 mod markers;
+mod participants;
 mod restore;
 mod schedules;
 mod stream_changes;
@@ -100,6 +101,8 @@ impl State {
         applied.woken = self.consumers.end_entry(&mut applied.trimmed);
         applied.trimmed.dedup();
         applied.news = std::mem::take(&mut self.streams.news);
+        applied.markers = std::mem::take(&mut self.moved_markers);
+        applied.queues = std::mem::take(&mut self.consumers.new_queues);
         self.add_batch_size(entry_bytes, batch);
         applied
     }
@@ -268,6 +271,7 @@ impl State {
             }
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
             Command::Steer(steering, serials) => self.retry_or_cancel_jobs(origin, record, steering, serials),
+            Command::Mark(op) => self.apply_mark(record, op),
             Command::Signal(op) => self.apply_signal(op, record),
             Command::Step(_) => unreachable!("a step is applied with its messages"),
             Command::Note { .. } => unreachable!("a note is applied with its answer"),
@@ -448,11 +452,12 @@ impl State {
         let (is_row, is_first, offset, scope) = self.topics.edit_or_create(&record.topic, now, |topic| {
             (
                 topic.needs_row(record, arrival.is_unsure),
-                topic.add(record, arrival),
+                topic.add_in_format(record, arrival, now.format),
                 topic.high_watermark,
                 topic.id_scope(),
             )
         });
+        self.move_senders_marker(record, offset);
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.sweeps.work.spend(displaced * WorkBudget::REMOVAL_COST);
         if let Some(key) = swept_key {

@@ -3,6 +3,7 @@
 //! Messages and changes are both stored as a [`Record`]. The kind is determined by which optional fields are set.
 
 use wiber_protocol::{
+    chat_op::ChatOp,
     group_op::{GroupAction, GroupOp},
     job::Steering,
     job_op::{JobOp, SignalOp, StepOp},
@@ -50,6 +51,8 @@ pub enum Command<'a> {
     Signal(&'a SignalOp),
     /// A record that restores part of a topic from a backup. Some of these records get an offset.
     Restore(&'a Restored),
+    /// A change of a read marker.
+    Mark(&'a ChatOp),
 }
 
 impl<'a> Command<'a> {
@@ -71,6 +74,9 @@ impl<'a> Command<'a> {
             _ if let Some(op) = extras.schedule_op.as_deref().filter(|op| !op.is_run()) => Self::Schedule(op),
             _ if let Some(revocation) = &extras.revocation => Self::Revoke(revocation),
             _ if let Some(restored) = &extras.restored => Self::Restore(restored),
+            _ if let Some(op @ (ChatOp::Read { .. } | ChatOp::Adopt { .. })) = extras.chat_op.as_deref() => {
+                Self::Mark(op)
+            }
             _ if extras.releases.is_some() => Self::Release,
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },

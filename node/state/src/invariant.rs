@@ -45,7 +45,7 @@ pub enum Invariant {
     Sweeps,
     #[error("a topic that is being restored is in use, or hidden cards belong to no restore")]
     Restores,
-    #[error("a read marker has outlived its conversation")]
+    #[error("a read marker has outlived its conversation, or does not fit its offsets")]
     Markers,
     #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]
     Chunks,

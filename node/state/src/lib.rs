@@ -59,6 +59,7 @@ use wiber_protocol::{
     ids::LogId,
     job_op::NOTES_TOPIC,
     membership::Membership,
+    people::News,
     record::Batch,
     rpc::PublishOutcome,
     upkeep::Upkeep,
@@ -155,6 +156,10 @@ pub struct Applied {
     /// The tokens of the group members to wake, because they have new records or their membership has ended.
     pub woken: Vec<u64>,
     pub news: Vec<StreamEvent>,
+    /// The read markers that people have moved.
+    pub markers: Vec<News>,
+    /// The topics that have become queues.
+    pub queues: Vec<Arc<str>>,
 }
 
 /// The replicated state after the log entry `applied`.
@@ -187,6 +192,8 @@ pub struct State {
     pub restores: Restores,
     pub upkeep: UpkeepState,
     pub index: Index,
+    /// Collects [`Applied::markers`] during an entry.
+    moved_markers: Vec<News>,
 }
 
 impl State {

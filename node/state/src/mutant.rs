@@ -252,6 +252,22 @@ mutants! {
     MarkerUnconditional,
     /// A read marker is stored although its conversation was deleted meanwhile.
     LateMarkerStored,
+    /// A late request moves a participant's read marker back.
+    MarkerMovesBack,
+    /// A message moves its sender's marker over messages that the sender has not seen.
+    SendIgnoresSeen,
+    /// A quiet message counts as unread.
+    QuietCountsAsUnread,
+    /// The participants of a conversation are not saved with the index.
+    ParticipantsNotSaved,
+    /// A node does not look in the log for an earlier copy of a late message.
+    RepeatNotSearched,
+    /// A message is stored although its node searched an outdated log for an earlier copy.
+    OutdatedSearchTrusted,
+    /// A read marker of log format 6 is deleted without moving into its row.
+    AdoptionLosesMarker,
+    /// A strong read shares a read index that was requested before the read began.
+    ReadJoinsRunningRound,
     /// A job that must run alone counts towards `max_running` for ever if the node that delivered it fails.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.
@@ -324,7 +340,7 @@ mod switch {
         TINY_STEPS.set(true);
     }
 
-    pub(crate) fn has_tiny_steps() -> bool {
+    pub fn has_tiny_steps() -> bool {
         cfg!(test) || TINY_STEPS.get()
     }
 }

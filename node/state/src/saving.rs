@@ -110,6 +110,7 @@ impl State {
                 ages: sum.ages,
                 walk: None,
             },
+            moved_markers: Vec::new(),
             index: Index::new(
                 segments.into_iter(),
                 checkpoint.applied.map_or(0, |at| at.index + 1),

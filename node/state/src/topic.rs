@@ -11,6 +11,7 @@ mod ends;
 mod expiry;
 mod form;
 mod lookup;
+mod participants;
 mod priorities;
 mod purge;
 mod walk;
@@ -19,7 +20,6 @@ use std::{collections::VecDeque, ops::Range};
 
 use wiber_protocol::settings::TopicPolicy;
 
-use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
@@ -27,6 +27,7 @@ pub(super) use self::{
     form::EncodingBaseline,
     purge::{Keys, Purge, WorkBudget},
 };
+use self::{lookup::CopiedRun, participants::Participants};
 use super::{RowTable, extent::Run};
 use crate::{Invariant, invariant::CheckResult};
 
@@ -71,6 +72,8 @@ pub struct Topic {
     /// Where the topic's records are in the growing index segment, oldest first. Each log entry that holds records of
     /// this topic has one `Run`.
     runs: Vec<Run>,
+    /// The two people of a conversation, from its first change in log format 7 on.
+    participants: Option<Box<Participants>>,
     rare: Option<Box<RareFields>>,
     has_settings: bool,
     /// Whether the topic has changed since the last index segment was sealed.
@@ -265,6 +268,7 @@ impl Topic {
             && self.spans.iter().is_sorted_by_key(|span| span.first)
             && (self.span_records, self.span_bytes) == (sum(|span| span.count), sum(|span| span.bytes));
         Invariant::Spans.require(holds, &[name])?;
+        Invariant::Markers.require(self.has_consistent_participants(), &[name])?;
         Invariant::Table.require(self.table().is_none_or(RowTable::is_consistent), &[name])
     }
 }

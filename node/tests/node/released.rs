@@ -7,6 +7,7 @@ pub(crate) mod format_2;
 pub(crate) mod format_3;
 pub(crate) mod format_4;
 pub(crate) mod format_5;
+pub(crate) mod format_6;
 
 use std::{fs, path::Path};
 

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::SubscriptionEvent;
+use wiber_protocol::calls::Origin;
 
 use super::{
     limits::{Account, WaitingRateLimit},
     payload::publication,
-    position::Origin,
     store::{Following, size_of_body},
     wire::{
         Codec,
@@ -55,6 +55,7 @@ impl Cursor {
         }
         let record = loop {
             match ready!(self.following.reader.poll_next_unpin(context)) {
+                _ if self.following.topic.is_closed() => return Poll::Ready(None),
                 Some(Event::Record(record)) => break record,
                 Some(Event::Notice(notice))
                     if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}

@@ -22,6 +22,8 @@ const HOUR: Duration = Duration::from_hours(1);
 /// How many records a user may read from the log, per read request that the user is allowed. A record counts once more
 /// for each full KiB of its size.
 const RECORDS_PER_READ: u32 = 100;
+/// A user's further pages of history and lists wait, so that one user cannot fill a node's queue.
+const MAX_RUNNING_PAGES: usize = 16;
 /// A request that a rate limit refuses costs this many extra units of the `Input` limit, which delays the client. This
 /// slows a flooding client down until only about half of its requests are refused.
 const REFUSAL_UNITS: u32 = 16;
@@ -123,6 +125,8 @@ pub(super) struct Account {
     pub limits: Limits,
     pub sockets: AtomicU32,
     pub subscriptions: AtomicU32,
+    /// Limits the pages of history and lists that are read for the user at once.
+    pub page_turns: tokio::sync::Semaphore,
     rates: Mutex<[Instant; 4]>,
     paces: Mutex<[Instant; 2]>,
 }
@@ -133,6 +137,7 @@ impl Account {
             limits,
             sockets: 0.into(),
             subscriptions: 0.into(),
+            page_turns: tokio::sync::Semaphore::new(MAX_RUNNING_PAGES),
             rates: Mutex::new([now; 4]),
             paces: Mutex::new([now; 2]),
         }
@@ -140,6 +145,15 @@ impl Account {
 
     /// Counts one use, or refuses it.
     pub(super) fn try_consume(&self, rate: RefusingRateLimit, now: Instant) -> Result<(), Refusal> {
+        self.try_consume_part(rate, 1, now)
+    }
+
+    /// Counts a subscription as half a read, because it reads no log.
+    pub(super) fn try_subscribe(&self, now: Instant) -> Result<(), Refusal> {
+        self.try_consume_part(RefusingRateLimit::Reads, 2, now)
+    }
+
+    fn try_consume_part(&self, rate: RefusingRateLimit, parts: u32, now: Instant) -> Result<(), Refusal> {
         let limits = &self.limits;
         let (count, period, cause, unit) = match rate {
             RefusingRateLimit::Messages | RefusingRateLimit::Typing => (
@@ -157,7 +171,7 @@ impl Account {
             ),
         };
         let paid_at = &mut self.rates.lock()[rate as usize];
-        let later = now.max(*paid_at) + period / count;
+        let later = now.max(*paid_at) + period / count / parts;
         if later > now + period.max(BURST_WINDOW) {
             self.spend_units(WaitingRateLimit::Input, |_| REFUSAL_UNITS, now);
             return Err(Refusal::too_fast(cause, &format!("a user has {count} {unit}")));
@@ -166,10 +180,10 @@ impl Account {
         Ok(())
     }
 
-    /// Counts a read without refusing it. Later reads are refused until the rate has made up for it.
+    /// Counts a subscription without refusing it. Later reads are refused until the rate has made up for it.
     pub(super) fn overdraw_reads(&self, now: Instant) {
         let paid_at = &mut self.rates.lock()[RefusingRateLimit::Reads as usize];
-        *paid_at = now.max(*paid_at) + SECOND / self.limits.reads_per_s;
+        *paid_at = now.max(*paid_at) + SECOND / self.limits.reads_per_s / 2;
     }
 
     /// Refunds one unit of the limit on new conversations. Call it when a conversation's first message was not stored.
@@ -183,6 +197,15 @@ impl Account {
     pub(super) fn spend(&self, pace: WaitingRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
+    }
+
+    /// Like [`Self::spend`], for [what a node has read](wiber_protocol::calls::Answer::cost) for the user.
+    pub(super) fn spend_cost(&self, cost: u64, now: Instant) -> Option<Instant> {
+        self.spend_units(
+            WaitingRateLimit::Records,
+            |_| cost.try_into().unwrap_or(u32::MAX),
+            now,
+        )
     }
 
     fn spend_units(

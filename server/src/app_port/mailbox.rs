@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
+    news::PersonalNews,
     refusal::{Refusal, UnsubscribeReason},
     wire::{Codec, reply::Reply},
 };
@@ -17,8 +18,7 @@ const MAX_EVENT_BYTES: usize = 1 << 20;
 
 pub(super) enum MailboxItem {
     Frame(Bytes),
-    /// A frame about a channel. It is sent only if the user may subscribe to the channel.
-    About(Arc<str>, Bytes),
+    News(Arc<PersonalNews>),
     /// Ends the subscription to this channel.
     End(Arc<str>, UnsubscribeReason),
 }
@@ -65,7 +65,8 @@ impl Mailbox {
     pub(super) fn post(&self, letter: MailboxItem) {
         let bytes = size_of::<MailboxItem>()
             + match &letter {
-                MailboxItem::Frame(frame) | MailboxItem::About(_, frame) => frame.len(),
+                MailboxItem::Frame(frame) => frame.len(),
+                MailboxItem::News(news) => news.size_bytes(),
                 MailboxItem::End(..) => 0,
             };
         let mut contents = self.contents.lock();

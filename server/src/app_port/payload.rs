@@ -9,6 +9,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde_json::Value;
 use wiber_client::RecordLine;
 use wiber_protocol::{
+    calls::StoredMessage,
+    chat_op::HEADER_QUIET,
     conversation::{HEADER_SENDER, split_sender},
     job_op::HEADER_CONTENT_TYPE,
     topic_op::CONVERSATION_PREFIX,
@@ -126,7 +128,7 @@ pub(super) fn id_prefix(user: &str) -> String {
     format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
 }
 
-fn is_plain_text(record: &RecordLine) -> bool {
+fn is_plain_text(record: &StoredMessage) -> bool {
     record.headers.iter().any(|(name, value)| {
         let media_type = value.split(';').next().unwrap_or_default().trim();
         name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE) && media_type.eq_ignore_ascii_case("text/plain")
@@ -140,8 +142,28 @@ pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
         tracing::error!(%error, record.topic, record.offset, "delivering a record as the text that its node has sent");
         record.text.clone().into()
     });
-    let header = record.headers.get(HEADER_SENDER).map(String::as_str);
-    let (sender, mut payload) = Payload::from_record_body(&body, &record.topic, header);
+    let message = StoredMessage {
+        offset: record.offset,
+        id: record.id.clone(),
+        corrected_us: record.corrected_us,
+        logical_time: record.logical_time,
+        headers: record.headers.clone().into_iter().collect(),
+        body: body.into(),
+    };
+    stored_publication(codec, &record.topic, &message)
+}
+
+/// Like [`publication`], for a message from a page of history.
+pub(super) fn stored_publication(codec: Codec, topic: &str, record: &StoredMessage) -> Publication {
+    let find = |wanted| {
+        record
+            .headers
+            .iter()
+            .find(|(name, _)| name == wanted)
+            .map(|(_, value)| value.as_str())
+    };
+    let header = find(HEADER_SENDER);
+    let (sender, mut payload) = Payload::from_record_body(&record.body, topic, header);
     // Objects and arrays stay JSON, because backends send serialised JSON as a string, which a library marks as text.
     if let Payload::Json(text) = payload
         && !text.trim_start().starts_with(['{', '['])
@@ -160,6 +182,7 @@ pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
             .encoding(codec)
             .map(|name| ("encoding".to_owned(), name.to_owned())),
     );
+    tags.extend(find(HEADER_QUIET).map(|_| ("quiet".to_owned(), "true".to_owned())));
     Publication {
         data: payload.data(codec),
         info: sender.map(|user| ClientInfo {

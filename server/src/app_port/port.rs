@@ -8,7 +8,7 @@ use wiber_net::pending::PendingLogins;
 
 use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
 
-/// The interval of the check for topics that have become queues. Users lose access to such a topic within this time.
+/// How often disconnected users are forgotten.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval of the check whether all users are refused.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,14 +40,11 @@ impl Port {
         }
     }
 
-    /// Periodically forgets disconnected users, and ends subscriptions to topics that have become queues. Never
-    /// returns.
+    /// Periodically forgets disconnected users. Never returns.
     pub(super) async fn run_maintenance(self: Arc<Self>) {
         loop {
             sleep(REVIEW_INTERVAL).await;
             self.roster.forget_idle_users();
-            let queues = self.store.review_queues(self.roster.figures.sockets() > 0).await;
-            self.roster.deny_channels(&queues);
         }
     }
 }

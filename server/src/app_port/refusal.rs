@@ -22,6 +22,11 @@ pub(super) struct Refusal {
 impl Refusal {
     pub(super) const UNAVAILABLE: Self =
         Self::new(100, Cause::Unavailable, "the cluster does not answer: try again");
+    pub(super) const OVERLOADED: Self = Self::new(
+        100,
+        Cause::Unavailable,
+        "the cluster is overloaded: try again later",
+    );
     pub(super) const OUTCOME_UNKNOWN: Self = Self::new(
         100,
         Cause::Unavailable,
@@ -58,6 +63,11 @@ impl Refusal {
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
     pub(super) const UNRECOVERABLE: Self = Self::uncounted(112, "unrecoverable position");
+    pub(super) const CANNOT_TELL: Self = Self::uncounted(
+        112,
+        "unrecoverable position: the messages after `seen` are deleted or too many to search; load the history, and \
+         send the message with its `offset` if it is missing",
+    );
 
     pub(super) const SHUTDOWN: Self = Self::uncounted(3001, "shutdown");
     pub(super) const EXPIRED: Self = Self::new(3005, Cause::ExpiredToken, "connection expired");

@@ -1,11 +1,12 @@
 //! Decides what a user's tokens allow on a channel. Everything else is denied.
 //!
-//! Whether a topic is a queue is checked in [`super::store`], because only the cluster knows that.
+//! Whether a topic is a queue is checked by the nodes.
 
 use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 use wiber_protocol::{
+    calls::{Listable, matches_wildcard},
     conversation::{people_of, sorted_topic, topic_of},
     jobs::RESULTS_PREFIX,
     line::check_topic,
@@ -83,19 +84,6 @@ impl Capability {
     }
 }
 
-fn matches_wildcard(pattern: &str, channel: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
-        return pattern == channel;
-    };
-    let middle = channel
-        .strip_prefix(first)
-        .and_then(|rest| rest.strip_suffix(last));
-    middle
-        .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
-        .is_some()
-}
-
 /// The rights of one socket.
 #[derive(Debug, Default)]
 pub(super) struct Rights {
@@ -133,6 +121,36 @@ impl Rights {
             && self
                 .closed
                 .contains(sorted_topic(channel).as_deref().unwrap_or(channel))
+    }
+
+    /// Returns the user's own conversations for which [`Self::permits`] grants [`Right::Subscribe`].
+    pub(super) fn listable(&self) -> Listable {
+        let is_conversation = |name: &&String| people_of(name).is_some();
+        let mut listable = Listable {
+            has_sorted: self.has_conversations,
+            closed: self.closed.clone(),
+            granted: self
+                .claimed
+                .iter()
+                .chain(self.by_token.keys())
+                .filter(is_conversation)
+                .cloned()
+                .collect(),
+            rules: Vec::new(),
+        };
+        for cap in &self.caps {
+            let names = (cap.channels.iter()).filter(|name| {
+                if name.contains('*') {
+                    cap.matching.is_some()
+                } else {
+                    is_conversation(name)
+                }
+            });
+            listable
+                .rules
+                .extend(names.map(|name| (name.clone(), cap.allow.has(Right::Subscribe))));
+        }
+        listable
     }
 
     pub(super) fn permits(&self, user: &str, right: Right, channel: &str) -> bool {

@@ -2,20 +2,20 @@
 //! records.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
     limits::{Account, Limits},
     mailbox::{Mailbox, MailboxItem},
+    news::PersonalNews,
     payload::Payload,
     refusal::{Refusal, UnsubscribeReason},
     rights::PERSONAL_PREFIX,
@@ -134,17 +134,6 @@ impl Roster {
             .retain(|_, account| !account.is_fully_replenished(now));
     }
 
-    /// Ends all subscriptions to these channels.
-    pub(super) fn deny_channels(&self, denied: &HashSet<String>) {
-        let channels = self.channels.lock();
-        for (channel, listeners) in denied
-            .iter()
-            .filter_map(|name| channels.get_key_value(name.as_str()))
-        {
-            end_subscriptions(channel, listeners, UnsubscribeReason::Denied);
-        }
-    }
-
     /// Forwards an event from any gateway to the affected sockets of this gateway.
     pub(super) fn dispatch_event(&self, store: &Store, event: &Event<'_>) {
         let visitor = |who| JoinOrLeave {
@@ -152,46 +141,48 @@ impl Roster {
         };
         match *event {
             Event::Join { channel, who } => {
-                self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
+                self.push(channel, WantedEvents::Joins, None, || {
                     PushEvent::Join(visitor(who))
                 });
             }
             Event::Leave { channel, who } => {
-                self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
+                self.push(channel, WantedEvents::Joins, None, || {
                     PushEvent::Leave(visitor(who))
                 });
             }
             Event::Typing { channel, who, data } => {
-                self.push(
-                    channel,
-                    WantedEvents::Typing,
-                    Some(who),
-                    MailboxItem::Frame,
-                    || {
-                        PushEvent::Pub(Publication {
-                            data: to_embeddable_json(data),
-                            info: Some(client_info(who)),
-                            offset: 0,
-                            tags: [("event".to_owned(), "typing".to_owned())].into(),
-                        })
-                    },
-                );
+                self.push(channel, WantedEvents::Typing, Some(who), || {
+                    PushEvent::Pub(Publication {
+                        data: to_embeddable_json(data),
+                        info: Some(client_info(who)),
+                        offset: 0,
+                        tags: [("event".to_owned(), "typing".to_owned())].into(),
+                    })
+                });
             }
-            Event::News { user, news } => {
-                let letter = |frame| MailboxItem::About((*news.channel).into(), frame);
-                self.push(
-                    &format!("{PERSONAL_PREFIX}{user}"),
-                    WantedEvents::News,
-                    None,
-                    letter,
-                    || {
-                        let data = serde_json::to_vec(news).expect("news have only strings and numbers");
-                        PushEvent::Pub(Publication {
-                            data,
-                            ..Publication::default()
-                        })
-                    },
-                );
+            Event::News {
+                user,
+                news,
+                is_quiet,
+                summary,
+            } => {
+                let channels = self.channels.lock();
+                if let Some(listeners) = channels.get(&*[PERSONAL_PREFIX, user].concat()) {
+                    let news = Arc::new(PersonalNews {
+                        news: news.clone(),
+                        is_quiet,
+                        summary: summary.cloned(),
+                    });
+                    for (_, mailbox) in listeners.values() {
+                        mailbox.post(MailboxItem::News(news.clone()));
+                    }
+                }
+            }
+            Event::Queue(name) => {
+                if let Some((channel, listeners)) = self.channels.lock().get_key_value(name) {
+                    end_subscriptions(channel, listeners, UnsubscribeReason::Denied);
+                }
+                store.close_topic(name);
             }
             Event::NewsLost => {
                 let channels = self.channels.lock();
@@ -218,7 +209,6 @@ impl Roster {
         channel: &str,
         hears: WantedEvents,
         except: Option<&SocketIdentity>,
-        letter: impl Fn(Bytes) -> MailboxItem,
         event: impl Fn() -> PushEvent,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
@@ -228,7 +218,7 @@ impl Roster {
         for (_, (who, mailbox)) in listeners.range((hears, 0)..) {
             if except.is_none_or(|sender| sender.client != who.client) {
                 let encode = || mailbox.codec.encode(&Reply::push(channel, event()));
-                mailbox.post(letter(
+                mailbox.post(MailboxItem::Frame(
                     frames[mailbox.codec as usize].get_or_insert_with(encode).clone(),
                 ));
             }

@@ -44,11 +44,10 @@ pub(super) fn router(port: Arc<Port>, sockets: Sockets) -> Router {
 }
 
 async fn health(State((port, _)): State<(Arc<Port>, Sockets)>) -> (StatusCode, Json<Value>) {
-    if port.store.is_ready().await {
-        return (StatusCode::OK, Json(json!({"status": "ok"})));
+    match port.store.check_ready().await {
+        Ok(()) => (StatusCode::OK, Json(json!({"status": "ok"}))),
+        Err(detail) => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"detail": detail}))),
     }
-    let detail = "This gateway does not reach a majority of the nodes, or they refuse its login.";
-    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"detail": detail})))
 }
 
 async fn open(

@@ -12,15 +12,16 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use wiber_protocol::calls::Start;
 
 use self::subscribing::Subscription;
 use super::{
     mailbox::Mailbox,
-    payload::{Payload, publication},
+    payload::{Payload, stored_publication},
     port::Port,
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
-    store::Start,
+    store::SendOptions,
     user::User,
     wire::{
         command::{History, Request},
@@ -139,7 +140,7 @@ impl Session {
                 self.send(
                     user,
                     &publish.channel,
-                    None,
+                    SendOptions::default(),
                     &Payload::from_client_data(self.mailbox.codec, &publish.data)?,
                 )
                 .await?;
@@ -189,15 +190,15 @@ impl Session {
             .history(user, &asked.channel, start, &epoch, limit)
             .await?;
         if asked.reverse {
-            page.records.reverse();
+            page.messages.reverse();
         }
         Ok(HistoryPage {
             publications: page
-                .records
+                .messages
                 .iter()
-                .map(|record| publication(self.mailbox.codec, record))
+                .map(|record| stored_publication(self.mailbox.codec, &asked.channel, record))
                 .collect(),
-            epoch: page.epoch,
+            epoch: page.epoch.to_string(),
             offset: page.high_watermark,
         })
     }

@@ -1,9 +1,9 @@
 //! The app port's only access to the cluster. **Each method takes the user**, and first checks that user's limits and
 //! rights.
 
+mod followed;
 mod headroom;
 mod health;
-mod queue_check;
 mod reading;
 mod writing;
 
@@ -14,22 +14,24 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
 };
-use wiber_client::{Client, Consistency, ReadError};
+use wiber_client::{Client, calls::CallError};
 use wiber_net::accept::LogInterval;
-use wiber_protocol::{conversation::sorted_topic, denial, jobs::QUEUE_GROUP};
+use wiber_protocol::{
+    calls::{Call, Declined, Reply},
+    conversation::sorted_topic,
+    denial,
+};
 
-pub(super) use self::reading::{Following, OpenedBy, Start, size_of_body};
 use self::{
+    followed::FollowedTopics,
     headroom::{FreeCapacity, Headroom},
     health::Failures,
-    queue_check::QueueCheck,
 };
-use super::{
-    limits::RefusingRateLimit,
-    refusal::Refusal,
-    rights::{PERSONAL_PREFIX, Right},
-    user::User,
+pub(super) use self::{
+    reading::{Following, OpenedBy, size_of_body},
+    writing::SendOptions,
 };
+use super::{limits::RefusingRateLimit, refusal::Refusal, rights::Right, user::User};
 use crate::{
     app_figures::{AppFigures, Cause},
     cluster::Cluster,
@@ -37,17 +39,12 @@ use crate::{
     people::{Admission, NotAdmitted, People, PresenceGuard, SocketIdentity},
 };
 
-/// Maximum number of topics in the cache `plain_topics`. For a topic that does not fit, the gateway asks the cluster at
-/// each use.
-const MAX_KNOWN_TOPICS: usize = 20_000;
-/// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other,
-/// even if their callers have given up. So the backend's reads queue behind the users' reads, and this limit keeps that
-/// wait short.
-const MAX_STRONG_READS: usize = 4;
-const MAX_LOCAL_READS: usize = 16;
-/// A read is refused if it waits longer than this for a concurrency permit. The client's SDK would time out before the
-/// answer arrived.
-const READ_PERMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many reads, and how many changes, the nodes get at once. A call that finds no place within `MAX_WAIT_FOR_PLACE`
+/// is refused, so that an overload does not grow into timeouts.
+const MAX_RUNNING_CALLS: usize = 3_072;
+const MAX_WAIT_FOR_PLACE: Duration = Duration::from_millis(500);
+/// A call ends after this time, because an SDK drops its socket if a command takes 5 s.
+const CALL_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The bytes that one client takes up in a channel's presence list, not counting its name and `info`.
@@ -64,12 +61,9 @@ pub(super) struct Store {
     figures: Arc<AppFigures>,
     failures: Mutex<Failures>,
     recovery_needs_history: bool,
-    queue_check: QueueCheck,
-    strong_turns: Semaphore,
-    local_turns: Semaphore,
-    /// A cache of the topics that exist and are not queues. [`Self::review_queues`] clears it.
-    plain_topics: Mutex<HashSet<String>>,
-    queues: Mutex<Arc<HashSet<String>>>,
+    /// The places of running reads and of running changes.
+    places: [Semaphore; 2],
+    followed: FollowedTopics,
     logged: Mutex<LogInterval>,
 }
 
@@ -83,7 +77,6 @@ impl Store {
         recovery_needs_history: bool,
     ) -> Self {
         Self {
-            queue_check: QueueCheck::start(client.clone()),
             messages,
             client,
             people,
@@ -91,11 +84,9 @@ impl Store {
             figures,
             recovery_needs_history,
             failures: Mutex::default(),
-            strong_turns: Semaphore::new(MAX_STRONG_READS),
-            local_turns: Semaphore::new(MAX_LOCAL_READS),
+            places: [MAX_RUNNING_CALLS; 2].map(Semaphore::new),
             headroom: Mutex::default(),
-            plain_topics: Mutex::default(),
-            queues: Mutex::default(),
+            followed: FollowedTopics::default(),
             logged: Mutex::default(),
         }
     }
@@ -111,14 +102,17 @@ impl Store {
             })
     }
 
-    /// Returns whether the gateway reaches a majority of the nodes. Without a majority, no user can connect.
-    pub(super) async fn is_ready(&self) -> bool {
-        // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed. Concurrent
-        // checks share this read.
-        matches!(
-            timeout(READY_TIMEOUT, self.client.removal_of("-")).await,
-            Ok(Ok(_))
-        )
+    /// Fails with the reason if no user can connect.
+    pub(super) async fn check_ready(&self) -> Result<(), &'static str> {
+        // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
+        let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
+        match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
+            Ok(_) => Ok(()),
+            Err(CallError::OldNodes) => {
+                Err("This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.")
+            }
+            Err(_) => Err("This gateway does not reach a majority of the nodes, or they refuse its login."),
+        }
     }
 
     pub(super) fn is_removed(&self, admission: &Admission) -> bool {
@@ -172,18 +166,12 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the names of the cluster's queues. Called periodically, because a topic can become a queue while users
-    /// are subscribed to it.
-    pub(super) async fn review_queues(&self, has_users: bool) -> Arc<HashSet<String>> {
-        *self.plain_topics.lock() = HashSet::new();
-        if has_users && let Ok(queues) = self.list_queues().await {
-            let queues = Arc::new(queues);
-            self.queues.lock().clone_from(&queues);
-            return queues;
-        }
-        Arc::default()
+    /// Stops delivering a topic that has become a queue.
+    pub(super) fn close_topic(&self, name: &str) {
+        self.followed.close(name);
     }
 
+    /// Checks a request that the gateway serves by itself.
     async fn authorize(
         &self,
         user: &User,
@@ -192,23 +180,11 @@ impl Store {
         channel: &str,
     ) -> Result<(), Refusal> {
         user.try_consume(rate)?;
-        self.check_right(user, right, channel).await
-    }
-
-    async fn check_right(&self, user: &User, right: Right, channel: &str) -> Result<(), Refusal> {
-        if !user.may(right, channel) {
-            return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
+        check_right(user, right, channel)?;
+        if !self.followed.is_open(channel) {
+            self.open(channel, None).await?;
         }
-        let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // Bypass the cache for a history request. `is_queue` is a strong read, so the request then fails if the
-                // cluster has no majority. Otherwise it could return an outdated range of offsets.
-                || right != Right::History && self.is_cached_non_queue(channel)
-                || !self
-                    .queue_check
-                    .is_queue(channel)
-                    .await
-                    .map_err(|error| self.read_error_refusal(&error))?;
-        is_allowed.then_some(()).ok_or(Refusal::DENIED)
+        Ok(())
     }
 
     /// Returns `None` if no voter reports its status.
@@ -217,49 +193,35 @@ impl Store {
         FreeCapacity::of_majority(reported, voters)
     }
 
-    async fn acquire_read_permit(&self, consistency: Consistency) -> Result<SemaphorePermit<'_>, Refusal> {
-        let turns = match consistency {
-            Consistency::Strong => &self.strong_turns,
-            Consistency::Local => &self.local_turns,
-        };
-        let turn = timeout(READ_PERMIT_TIMEOUT, turns.acquire())
-            .await
-            .ok()
-            .and_then(Result::ok);
-        turn.ok_or_else(|| {
-            self.log_and_refuse(&"users read faster than the nodes answer", Refusal::UNAVAILABLE)
+    async fn place_for_call(&self, is_change: bool) -> Result<SemaphorePermit<'_>, Refusal> {
+        let place = timeout(MAX_WAIT_FOR_PLACE, self.places[usize::from(is_change)].acquire()).await;
+        (place.ok().and_then(Result::ok)).ok_or_else(|| {
+            self.log_and_refuse(&"users call faster than the nodes answer", Refusal::OVERLOADED)
         })
     }
 
-    async fn list_queues(&self) -> Result<HashSet<String>, Refusal> {
-        let groups = Box::pin(self.client.groups(None))
-            .await
-            .map_err(|error| self.read_error_refusal(&error))?;
-        Ok(groups
-            .into_iter()
-            .filter(|line| line.group == QUEUE_GROUP)
-            .map(|line| line.topic)
-            .collect())
+    async fn call<T>(&self, call: Call, cost: &mut u64, pick: fn(Reply) -> Option<T>) -> Result<T, Refusal> {
+        let (until, _place) = (
+            Instant::now() + CALL_TIMEOUT,
+            self.place_for_call(call.is_change()).await?,
+        );
+        let result = Box::pin(self.client.call(call, until, cost, pick)).await;
+        result.map_err(|error| self.call_refusal(&error))
     }
 
-    fn is_cached_non_queue(&self, topic: &str) -> bool {
-        self.plain_topics.lock().contains(topic)
-    }
-
-    /// Remembers that `topic` is not a queue. Call this only on a fresh answer from the cluster, never on a cache hit,
-    /// which could keep an outdated entry alive.
-    fn cache_non_queue(&self, topic: &str) {
-        let mut topics = self.plain_topics.lock();
-        if topics.len() < MAX_KNOWN_TOPICS {
-            topics.insert(topic.to_owned());
-        }
-    }
-
-    fn read_error_refusal(&self, error: &ReadError) -> Refusal {
+    fn call_refusal(&self, error: &CallError) -> Refusal {
         match error {
-            ReadError::Rejected(_) => self.rejection_refusal(error),
-            ReadError::OffsetOutOfRange { .. } => Refusal::UNRECOVERABLE,
-            ReadError::Unavailable(_) => self.log_and_refuse(error, Refusal::UNAVAILABLE),
+            CallError::Declined(Declined::Denied) => Refusal::DENIED,
+            CallError::Declined(Declined::LostPosition) => Refusal::UNRECOVERABLE,
+            CallError::Declined(Declined::CannotTell) => Refusal::CANNOT_TELL,
+            CallError::Declined(Declined::NeedsSearch) => Refusal::too_fast(
+                Cause::Reads,
+                "looking for earlier copies has used up a user's reads",
+            ),
+            CallError::Declined(Declined::NeedsFormat) => Refusal::not_available(&error.to_string()),
+            CallError::Declined(Declined::Overloaded) => self.log_and_refuse(error, Refusal::OVERLOADED),
+            CallError::Rejected(_) => self.rejection_refusal(error),
+            _ => self.log_and_refuse(error, Refusal::UNAVAILABLE),
         }
     }
 
@@ -285,4 +247,12 @@ impl Store {
         }
         refusal
     }
+}
+
+/// Checks the user's tokens. Only the nodes know whether the channel is a queue.
+fn check_right(user: &User, right: Right, channel: &str) -> Result<(), Refusal> {
+    if user.may(right, channel) {
+        return Ok(());
+    }
+    Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION))
 }

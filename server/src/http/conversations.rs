@@ -62,6 +62,12 @@ struct NewDirectMessage {
     text: String,
     /// A message is stored once per id.
     id: Option<String>,
+    /// The newest offset that the sender had read when writing. Later messages stay unread, and a repeat with the same
+    /// `id` and `seen` is recognised however late it comes.
+    seen: Option<u64>,
+    /// A quiet message is never unread, and is never the last line of the list.
+    #[schemars(default)]
+    quiet: bool,
 }
 
 from_params!(NewDirectMessage {
@@ -69,6 +75,8 @@ from_params!(NewDirectMessage {
     to: checked(check_person) => given,
     text: required_text(),
     id: checked(check_id),
+    seen: number(),
+    quiet: flag(),
 });
 
 #[derive(Serialize, JsonSchema)]
@@ -88,7 +96,8 @@ async fn send(
     let message = DirectMessage::new(&new.from, &new.to, &new.text)?;
     let client = gateway.messages.running_client()?;
     let id = new.id.clone().unwrap_or_else(|| client.make_id());
-    let message = message.id(&id).deadline(CHANGE_TIMEOUT);
+    let message = message.id(&id).deadline(CHANGE_TIMEOUT).quiet(new.quiet);
+    let message = new.seen.into_iter().fold(message, DirectMessage::seen);
     let sent = client
         .send_direct(&message)
         .await

@@ -56,7 +56,8 @@ from_params!(PublishRequest {
     message: required_text(),
     sender: text(),
     message_id: text();
-    exact = false
+    exact = false;
+    seen = None
 } with IGNORES_UNKNOWN);
 
 async fn publish(

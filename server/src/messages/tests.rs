@@ -55,6 +55,7 @@ fn the_sender_precedes_the_text() {
             sender: sender.map(Into::into),
             message_id: None,
             exact: false,
+            seen: None,
         };
         stored_text(&request).map_err(|error| error.http_status())
     };

@@ -1,8 +1,8 @@
 //! Converts between the messages of a conversation and the records of its topic.
 
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
-use wiber_client::{Publish, RecordLine};
-use wiber_protocol::conversation::HEADER_SENDER;
+use wiber_client::{DirectMessage, Publish, RecordLine};
+use wiber_protocol::conversation::{HEADER_SENDER, people_of, side_of};
 
 fn sender(request: &PublishRequest) -> Option<&str> {
     request
@@ -20,6 +20,14 @@ pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -
         Some(sender) => publish.header(HEADER_SENDER, sender),
         None => publish,
     }
+}
+
+/// Returns the message of a request that has `seen`, if `convo` is a conversation of its sender.
+pub(super) fn direct_message(convo: &str, request: &PublishRequest) -> Option<DirectMessage> {
+    let (seen, from) = (request.seen?, sender(request)?);
+    let to = &people_of(convo)?[1 - side_of(convo, from)?];
+    let message = DirectMessage::new(from, to, &request.message.replace("\r\n", "\n")).ok()?;
+    Some(message.in_topic(convo).seen(seen))
 }
 
 /// Returns the size of a binary message, or `None` for a text message. A message counts as binary if it is not UTF-8,

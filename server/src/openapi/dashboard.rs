@@ -86,6 +86,7 @@ pub(super) fn functions() -> Routes<GatewayState> {
             sender: "A name to put before the text.",
             message_id: "A message is stored once per id.",
             exact: "If true, the message may have several lines and keeps its white space.",
+            seen: "In a conversation of the sender, the newest offset that the sender had read when writing.",
         }))
         .errors(&[409, 507])
         .server_fn::<api::ReadHistory>(Publish, "Read a conversation")

@@ -188,6 +188,7 @@ impl From<Refusal> for ApiError {
                 .code("key_mismatch")
                 .with("offset", offset),
             Refusal::AlreadyStored => Self::new(StatusCode::CONFLICT, detail).code("already_stored"),
+            Refusal::UnknownSeen => Self::new(StatusCode::CONFLICT, detail).code("unknown_seen"),
             Refusal::NoQueue => Self::new(StatusCode::NOT_FOUND, "There is no such queue. Declare it with a token of the role operate.").code("no_queue"),
 Refusal::OlderFormat => Self::new(StatusCode::SERVICE_UNAVAILABLE, "Refused: `priority`, `unique` and `max_deliveries` need log format 5. Upgrade all nodes, and then run `wiber switch-format`.").code("needs_upgrade"),
 Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
@@ -223,7 +224,9 @@ fn rejected(reason: &str) -> ApiError {
     if let Some(refusal) = Refusal::of(reason) {
         return refusal.into();
     }
-    if let Some((refusal @ WorkRefusal::TooManyCancelled, cause)) = WorkRefusal::parse(reason) {
+    if let Some((refusal @ (WorkRefusal::TooManyCancelled | WorkRefusal::NeedsUpgrade), cause)) =
+        WorkRefusal::parse(reason)
+    {
         return WorkError::Refused(refusal, cause.to_owned()).into();
     }
     if let Some(cause) = reason.strip_prefix("ERR bad_priority ") {

@@ -39,7 +39,7 @@ impl ErrorKind {
         kind(
             409,
             "conflict",
-            "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, \
+            "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, `unknown_seen`, \
              `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied`, `other_reader`, `not_delivered`, \
              `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled` and `too_many_marks`.",
         ),

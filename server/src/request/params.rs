@@ -51,7 +51,7 @@ pub(crate) trait FromParams: Sized {
 macro_rules! from_params {
     ($type:ty {
         $($field:ident: $read:ident($($how:expr),*) $(.$map:ident($($with:expr),*))* $([null $null:expr])? $(=> $required:ident)?),+ $(,)?
-        $(; $fixed:ident = $value:expr)?
+        $(; $fixed:ident = $value:expr)*
     } $(with $flag:ident)? $(then $check:expr)?) => {
         impl $crate::request::FromParams for $type {
             const NAMES: &'static [&'static str] = &[$(stringify!($field)),+];
@@ -63,7 +63,7 @@ macro_rules! from_params {
                     $(let $field = $field.or_else(|| params.has(stringify!($field)).then_some($null));)?
                     $(let $field = $crate::request::Params::$required(stringify!($field), $field)?;)?
                 )+
-                let read = Self { $($field,)+ $($fixed: $value)? };
+                let read = Self { $($field,)+ $($fixed: $value),* };
                 $($check(&read)?;)?
                 Ok(read)
             }

@@ -5,6 +5,7 @@ mod full_disks;
 mod keys;
 mod limits;
 mod messages;
+mod participants;
 mod recovery;
 mod rig;
 mod rights;

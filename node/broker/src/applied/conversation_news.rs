@@ -1,17 +1,20 @@
 //! Keeps the recent changes of all conversations, called *news*. Every node indexes them by log index, so a reader can
 //! resume on another node.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use wiber_protocol::{
+    calls::Changes,
+    chat_op::HEADER_QUIET,
     conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
-    people::{News, NewsKind, NewsPage, REMOVALS_TOPIC},
+    people::{News, NewsKind, REMOVALS_TOPIC},
     record::Record,
     rpc::PublishOutcome,
     topic_op::TopicAction,
 };
+use wiber_state::Applied;
 
 /// Maximum total size of the recent conversation changes (*news*) that are kept. Above this size, the oldest changes
 /// are dropped, and readers that missed them are told about the loss.
@@ -29,14 +32,25 @@ pub(crate) struct ConversationNews {
 
 #[derive(Default)]
 struct RecentNews {
-    news: VecDeque<(u64, News)>,
+    news: VecDeque<(u64, Item)>,
     bytes: usize,
     /// Every change after this log index is still kept here. `None` until the first entry is applied.
     floor: Option<u64>,
 }
 
-fn news_size_bytes(news: &News) -> usize {
-    size_of::<(u64, News)>() + news.channel.len() + news.user.as_ref().map_or(0, String::len)
+enum Item {
+    /// A change of a conversation, and whether it is a quiet message.
+    News(News, bool),
+    /// A topic has become a queue.
+    Queue(Arc<str>),
+}
+
+fn news_size_bytes(item: &Item) -> usize {
+    size_of::<(u64, Item)>()
+        + match item {
+            Item::News(news, _) => news.channel.len() + news.user.as_ref().map_or(0, String::len),
+            Item::Queue(topic) => topic.len(),
+        }
 }
 
 fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
@@ -60,8 +74,8 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
     people_of(&record.topic)?;
     match (outcome, &record.extras().topic_op) {
         (PublishOutcome::Published { offset, .. }, _) => {
-            let sender = match record.headers.iter().find(|(name, _)| name == HEADER_SENDER) {
-                Some((_, sender)) => check_person(sender).is_ok().then_some(&**sender),
+            let sender = match record.header(HEADER_SENDER) {
+                Some(sender) => check_person(sender).is_ok().then_some(sender),
                 None => split_sender(text(), &record.topic, None).0,
             };
             Some(news(NewsKind::Message, &record.topic, offset, sender))
@@ -77,16 +91,18 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
 impl RecentNews {
     /// Adds a news item. If the previous item is from the same log entry and differs only in its offset, updates that
     /// item instead.
-    fn push(&mut self, log_index: u64, news: News) {
-        if let Some((at, last)) = self.news.back_mut()
+    fn push(&mut self, log_index: u64, item: Item) {
+        if let (Some((at, Item::News(last, was_quiet))), Item::News(news, is_quiet)) =
+            (self.news.back_mut(), &item)
+            && was_quiet == is_quiet
             && (*at, last.kind, &last.channel, &last.user)
                 == (log_index, news.kind, &news.channel, &news.user)
         {
             last.offset = news.offset;
             return;
         }
-        self.bytes += news_size_bytes(&news);
-        self.news.push_back((log_index, news));
+        self.bytes += news_size_bytes(&item);
+        self.news.push_back((log_index, item));
         while self.bytes > MAX_BYTES
             && let Some((at, oldest)) = self.news.pop_front()
         {
@@ -99,15 +115,20 @@ impl RecentNews {
 impl ConversationNews {
     /// Records the conversation changes of an applied log entry. Must be called for each entry, before the entry is
     /// announced as applied.
-    pub(crate) fn record_entry(&self, log_index: u64, records: &[Record], outcomes: &[PublishOutcome]) {
+    pub(crate) fn record_entry(&self, log_index: u64, records: &[Record], applied: &mut Applied) {
         let (mut kept, mut has_changed) = (self.kept.lock(), false);
         kept.floor.get_or_insert(log_index.saturating_sub(1));
-        for (record, outcome) in records.iter().zip(outcomes) {
+        for (record, outcome) in records.iter().zip(&applied.outcomes) {
             has_changed |= *record.topic == *REMOVALS_TOPIC;
             if let Some(news) = news_of(record, *outcome) {
-                kept.push(log_index, news);
+                kept.push(log_index, Item::News(news, record.header(HEADER_QUIET).is_some()));
                 has_changed = true;
             }
+        }
+        let markers = applied.markers.drain(..).map(|news| Item::News(news, false));
+        for item in markers.chain(applied.queues.drain(..).map(Item::Queue)) {
+            kept.push(log_index, item);
+            has_changed = true;
         }
         drop(kept);
         if has_changed {
@@ -126,12 +147,12 @@ impl ConversationNews {
 
     /// Returns a page of the conversation changes after the log index `after`. `applied` is a log index that this node
     /// has already applied.
-    pub(crate) fn page(&self, after: u64, applied: u64) -> NewsPage {
+    pub(crate) fn page(&self, after: u64, applied: u64) -> Changes {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);
-        let mut page = NewsPage {
+        let mut page = Changes {
             lost: after < floor,
-            ..NewsPage::default()
+            ..Changes::default()
         };
         // If news that the reader needs was already dropped, skip ahead to the present. The reader must then reload the
         // whole conversation list anyway.
@@ -142,7 +163,10 @@ impl ConversationNews {
                 return page;
             }
             size += news_size_bytes(news);
-            page.news.push(news.clone());
+            match news {
+                Item::News(news, is_quiet) => page.news.push((news.clone(), *is_quiet)),
+                Item::Queue(topic) => page.queues.push(topic.clone()),
+            }
             page.next.log_index = *at;
         }
         page.next.log_index = page.next.log_index.max(applied);
@@ -165,7 +189,10 @@ mod tests {
             all.record_entry(
                 offset,
                 &records,
-                &[PublishOutcome::Published { offset, lamport: 0 }; 4],
+                &mut Applied {
+                    outcomes: vec![PublishOutcome::Published { offset, lamport: 0 }; 4],
+                    ..Applied::default()
+                },
             );
         }
         let floor = all.kept.lock().floor.unwrap();

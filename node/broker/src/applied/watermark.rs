@@ -98,7 +98,7 @@ impl Watermarks {
                         consumers.wake_all(log_index);
                     }
                     Command::Steer(..) => touch_group(QUEUE_GROUP),
-                    Command::Schedule(_) | Command::Revoke(_) => {}
+                    Command::Schedule(_) | Command::Revoke(_) | Command::Mark(_) => {}
                     Command::Publish
                     | Command::Release
                     | Command::Note { .. }

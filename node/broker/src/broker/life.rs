@@ -197,6 +197,10 @@ impl Broker {
         spawn_until(ended, retention::run_retention(replica()));
         spawn_until(ended, crate::upkeep::disk_space::run(replica()));
         spawn_until(ended, crate::upkeep::log_format::run(replica()));
+        spawn_until(
+            ended,
+            crate::upkeep::old_markers::run(replica(), self.stamper.clone()),
+        );
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
         spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
         spawn_until(

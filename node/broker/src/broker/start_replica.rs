@@ -169,6 +169,7 @@ impl Broker {
             state: state.clone(),
             local: self.local.clone(),
             first: self.first_log_format.min(self.local.max_format.format),
+            old_gateways: crate::write::log_format::OldGateways::default(),
             members_lock: tokio::sync::Mutex::default(),
         })
     }
@@ -277,6 +278,7 @@ impl Broker {
             local_members,
             read_failures: crate::replica::read_failures::ReadFailures::default(),
             older_ids: Mutex::default(),
+            read_round: Mutex::default(),
             waits_confirmed_at: Mutex::default(),
             summary: Mutex::default(),
             outlines,

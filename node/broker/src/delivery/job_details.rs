@@ -5,7 +5,6 @@
 use std::{collections::BTreeMap, io};
 
 use wiber_protocol::{
-    conversation::people_of,
     error_kinds,
     job::{
         AttemptOutcome, DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL,
@@ -168,12 +167,6 @@ impl Replica {
         topic: &str,
         mut offsets: Vec<u64>,
     ) -> Result<BTreeMap<u64, Committed>, FetchError> {
-        if let [offset] = offsets[..]
-            && people_of(topic).is_some()
-        {
-            let found = Box::pin(self.load_one_of_each(&[(topic, offset)], Committed::clone)).await?;
-            return Ok(found.into_iter().flatten().map(|one| (offset, one)).collect());
-        }
         offsets.sort_unstable();
         offsets.dedup();
         let (mut unread, mut found) = (&offsets[..], BTreeMap::new());

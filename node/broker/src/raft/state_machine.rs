@@ -169,7 +169,13 @@ impl StateMachine {
                 event.record_lamports = lamport_range(&applied.outcomes);
                 if let Change::Records(Batch { records, .. }) = &change
                     && !records.is_empty()
-                    && records.iter().all(|record| *record.topic == *MARKERS_TOPIC)
+                    && records.iter().all(|record| {
+                        *record.topic == *MARKERS_TOPIC
+                            || matches!(
+                                wiber_state::Command::classify(record),
+                                wiber_state::Command::Mark(_)
+                            )
+                    })
                 {
                     event.detail = Some(MARKERS_TOPIC.to_owned());
                 }
@@ -201,9 +207,11 @@ impl StateMachine {
             self.watermarks
                 .notify_people(at.index, &batch.records, &mut applied.trimmed.iter());
             self.watermarks.notify_keys(&batch.records, &applied.outcomes);
-            (self.watermarks.conversations).record_entry(at.index, &batch.records, &applied.outcomes);
+            (self.watermarks.conversations).record_entry(at.index, &batch.records, &mut applied);
         } else {
-            self.watermarks.conversations.record_entry(at.index, &[], &[]);
+            self.watermarks
+                .conversations
+                .record_entry(at.index, &[], &mut applied);
         }
         if matches!(change, Change::Upkeep(Upkeep::Erase)) {
             self.outlines.clear();

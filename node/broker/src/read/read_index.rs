@@ -15,16 +15,8 @@ use wiber_state::mutant::{self, Mutant};
 use crate::{
     history::can_compare,
     raft::PeerCheck as _,
-    replica::{Replica, leader::Leader},
+    replica::{ReadIndexError, Replica, leader::Leader},
 };
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadIndexError {
-    #[error("no leader is known")]
-    NoLeader,
-    #[error("{0}")]
-    Failed(String),
-}
 
 impl Replica {
     /// Waits until this node has applied every entry that was committed when the call began. Fails after

@@ -63,9 +63,11 @@ fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {
         .collect()
 }
 
+const MARKER_DETAIL: &str = "stores how far a person has read";
+
 fn describe_hidden_topic_record(topic: &str) -> Option<&'static str> {
     match topic {
-        wiber_protocol::conversation::MARKERS_TOPIC => Some("stores how far a person has read"),
+        wiber_protocol::conversation::MARKERS_TOPIC => Some(MARKER_DETAIL),
         wiber_protocol::people::REMOVALS_TOPIC => Some("removes a user of an application"),
         _ => None,
     }
@@ -98,6 +100,7 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),
                     Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
                     Command::Steer(..) => Some("retries or cancels jobs".to_owned()),
+                    Command::Mark(_) => Some(MARKER_DETAIL.to_owned()),
                     Command::Note { .. } => None,
                     Command::Restore(_) => Some("restores a topic from a backup".to_owned()),
                     Command::Step(_) => Some("stores a step of a job".to_owned()),

@@ -76,7 +76,7 @@ impl Session {
         let confirmed = match known {
             Some((confirmed, until)) if Instant::now() < until => confirmed,
             _ => {
-                let confirmed = replica.await_read_index().await;
+                let confirmed = replica.await_shared_read_index().await;
                 let lasts = confirmed
                     .as_ref()
                     .map_or(FAILED_CONFIRMATION_TTL, |()| CONFIRMATION_TTL);
@@ -100,7 +100,7 @@ impl Session {
     /// Returns the replica once it has applied everything that was committed before the call.
     pub(super) async fn strong_replica(&self) -> Result<Arc<Replica>, AccessError> {
         let replica = self.broker.serving_replica()?;
-        replica.await_read_index().await?;
+        replica.await_shared_read_index().await?;
         Ok(replica)
     }
 

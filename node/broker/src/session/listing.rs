@@ -2,7 +2,6 @@
 
 use wiber_protocol::{
     address::host_and_port,
-    gateway::Deletions,
     group_op::nats_consumer,
     line::{GroupDetails, GroupLine, NodesLine, OriginLine, TopicDetails},
     pattern::Pattern,
@@ -85,12 +84,6 @@ impl Session {
             applied_index: state.next_index().saturating_sub(1),
             now_us,
         })
-    }
-
-    /// Returns what is remembered of the deleted topics of this name, with a strong read.
-    pub async fn topic_deletions(&self, topic: &str) -> Result<Deletions, AccessError> {
-        self.rights.check_read(topic)?;
-        Ok(self.strong_replica().await?.state.read().deletions_of(topic))
     }
 
     /// Returns the cluster's id and its members, which every user may know.

@@ -10,6 +10,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{
+    chat_op::ChatOp,
     event::EventKind,
     group_op::{GroupAction, GroupOp},
     job_op::{JobOp, NOTES_TOPIC},
@@ -75,6 +76,7 @@ pub struct Message {
     options: PublishOptions,
     /// The job's options. `None` if the message is not a job.
     job_op: Option<Box<JobOp>>,
+    pub(super) chat_op: Option<Box<ChatOp>>,
     body_bytes: usize,
     body: Bytes,
 }
@@ -185,6 +187,7 @@ impl Writer {
             expect: command.expect,
             options: command.options,
             job_op: None,
+            chat_op: None,
             body: Bytes::new(),
         })
     }
@@ -413,6 +416,7 @@ impl Writer {
         let extras = Extras {
             with_next,
             job_op: message.job_op,
+            chat_op: message.chat_op,
             ..message.options.into()
         };
         self.add(&message.topic, |stamper, moment, topic| {

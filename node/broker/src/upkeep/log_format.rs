@@ -65,6 +65,13 @@ impl Replica {
             return Err(SwitchError::NotLeading);
         };
         let (format, before) = (&self.log_format, self.log_format.current());
+        if (before + 1..=wanted).contains(&wiber_protocol::chat_op::PARTICIPANTS_FORMAT)
+            && let Some(address) = format.old_gateways.find(|_, _| true)
+        {
+            return Err(SwitchError::Blocked(format!(
+                "a gateway of 0.4.0 at {address} serves users: upgrade it, and try again three seconds later"
+            )));
+        }
         match format.switch(term, wanted, &SwitchCause::Operator(command)).await {
             Switch::Done => Ok((before, format.current())),
             Switch::Blocked => Err(SwitchError::Blocked(

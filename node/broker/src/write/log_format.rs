@@ -9,6 +9,7 @@
 
 mod demand;
 mod limits;
+mod old_gateways;
 
 use std::sync::Arc;
 
@@ -21,7 +22,10 @@ use wiber_protocol::{
 };
 use wiber_storage::Log;
 
-pub(crate) use self::demand::{FormatRequirement, NewTopics, SwitchCause};
+pub(crate) use self::{
+    demand::{FormatRequirement, NewTopics, SwitchCause},
+    old_gateways::OldGateways,
+};
 use wiber_protocol::job::JOBS_FORMAT;
 use wiber_state::State;
 
@@ -42,6 +46,7 @@ pub(crate) struct LogFormat {
     /// Held during a switch of the log format, and while a learner is added. Otherwise a node that cannot read the new
     /// format could join just after the switch has checked all members.
     pub(crate) members_lock: Mutex<()>,
+    pub(crate) old_gateways: OldGateways,
 }
 
 /// The result of an attempt to switch the format.

@@ -76,6 +76,7 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),
         Command::Restore(of) => (of.number == Restored::ABORT).then_some(TopicChange),
         Command::Revoke(_) => Some(Consuming),
+        Command::Mark(_) => None,
         Command::Release => purpose_of_releases(state),
         Command::DeadLetter { topic, .. } => in_queue(topic, Storing),
         Command::Work(op) => purpose_of_group_change(state, topic, &op.action),

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use wiber_protocol::{
+    chat_op::ChatOp,
     group_op::GroupOp,
     record::{Extras, Record},
     stream_op::StreamOp,
@@ -86,6 +87,18 @@ impl Stamper {
         Record {
             extras: extras.boxed(),
             ..self.record(moment, topic, id, Bytes::new())
+        }
+    }
+
+    /// Creates the record of a change to a read marker.
+    pub(crate) fn chat_op(&self, topic: &str, op: ChatOp) -> Record {
+        let extras = Extras {
+            chat_op: Some(Box::new(op)),
+            ..Extras::default()
+        };
+        Record {
+            extras: extras.boxed(),
+            ..self.stamped(&self.moment(), topic.into())
         }
     }
 

@@ -187,6 +187,9 @@ in_every_style! {
     [A, B] (A, B),
         |pair, out| { pair.0.put(out); pair.1.put(out) },
         |reader, what| Ok((A::read(reader, what)?, B::read(reader, what)?));
+    [T] [T; 2],
+        |items, out| for item in items { item.put(out) },
+        |reader, what| Ok([T::read(reader, what)?, T::read(reader, what)?]);
     [T] [T; 3],
         |items, out| for item in items { item.put(out) },
         |reader, what| Ok([T::read(reader, what)?, T::read(reader, what)?, T::read(reader, what)?]);

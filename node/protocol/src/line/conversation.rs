@@ -13,7 +13,7 @@ use crate::{
 
 /// The header that names the sender of a message.
 pub const HEADER_SENDER: &str = "sender";
-/// The hidden topic that stores how far each person has read. Clients cannot access this topic, because its name
+/// The hidden topic that stores read markers in log format 6. Clients cannot access this topic, because its name
 /// contains a space, which is invalid in their commands.
 pub const MARKERS_TOPIC: &str = "read markers";
 /// The log format that read markers need. From this format on, every node hides [`MARKERS_TOPIC`] from its clients.
@@ -159,9 +159,9 @@ pub struct Conversation {
     pub read: u64,
     /// The offset up to which the other person has read, or 0.
     pub read_by_other: u64,
-    /// The number of messages after `read`. Where offsets have gaps, it is an upper bound.
+    /// The number of stored messages after `read`, without quiet ones and those that the person has sent.
     pub unread: u64,
-    /// The newest stored message.
+    /// The newest stored message that is not quiet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<LastMessage>,
 }

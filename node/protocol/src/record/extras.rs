@@ -4,7 +4,7 @@
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
-//!        · [restored]
+//!        · [restored] · [chat_op]
 //! ```
 
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
+    chat_op::{ChatOp, PARTICIPANTS_FORMAT},
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},
@@ -43,6 +44,7 @@ const FLAG_SCHEDULE_OP: u64 = 1 << 13;
 const FLAG_REVOCATION: u64 = 1 << 14;
 const FLAG_JOB_OP: u64 = 1 << 15;
 const FLAG_RESTORED: u64 = 1 << 16;
+const FLAG_CHAT_OP: u64 = 1 << 17;
 
 /// The time at which a delayed record becomes part of its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,8 @@ pub struct Extras {
     pub job_op: Option<Box<JobOp>>,
     /// Set if the record was written to restore a topic from a backup. Needs log format 5.
     pub restored: Option<Box<Restored>>,
+    /// Set if the record concerns a participant. Needs log format 7.
+    pub chat_op: Option<Box<ChatOp>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -120,6 +124,7 @@ impl Extras {
         revocation: None,
         job_op: None,
         restored: None,
+        chat_op: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -177,12 +182,16 @@ impl Extras {
         self.imported().is_some() || self.restored.is_some()
     }
 
-    /// Returns whether the record changes a topic, a stream, a group or a schedule, or revokes connections.
+    /// Returns whether the record changes a topic, a stream, a group, a schedule or a marker, or revokes connections.
     pub fn is_change(&self) -> bool {
         self.topic_op.is_some()
             || self.stream_op.is_some()
             || self.work_op.is_some()
             || self.revocation.is_some()
+            || matches!(
+                self.chat_op.as_deref(),
+                Some(ChatOp::Read { .. } | ChatOp::Adopt { .. })
+            )
             || matches!(self.job_op.as_deref(), Some(JobOp::Steer { .. }))
             || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())
     }
@@ -224,6 +233,7 @@ impl Extras {
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_deref().map_or(0, JobOp::log_format))
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
+            .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
@@ -253,6 +263,7 @@ impl Extras {
             (FLAG_REVOCATION, self.revocation.is_some()),
             (FLAG_JOB_OP, self.job_op.is_some()),
             (FLAG_RESTORED, self.restored.is_some()),
+            (FLAG_CHAT_OP, self.chat_op.is_some()),
         ];
 
         put_varint(
@@ -299,12 +310,15 @@ impl Extras {
         if let Some(restored) = &self.restored {
             restored.put(out);
         }
+        if let Some(op) = &self.chat_op {
+            op.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= FLAG_RESTORED << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
+        if flags >= FLAG_CHAT_OP << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
@@ -347,6 +361,9 @@ impl Extras {
                 .transpose()?,
             restored: has(FLAG_RESTORED)
                 .then(|| reader.get("restored").map(Box::new))
+                .transpose()?,
+            chat_op: has(FLAG_CHAT_OP)
+                .then(|| reader.get("chat action").map(Box::new))
                 .transpose()?,
         })
     }

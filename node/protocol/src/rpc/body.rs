@@ -215,6 +215,7 @@ pub enum PublishOutcome {
     /// The revocation is in effect.
     Revoked,
     Job(crate::job_op::JobOutcome),
+    Chat(crate::chat_op::ChatOutcome),
 }
 
 /// Published records that a follower forwards to the leader of `term`. The leader of a later term rejects the request,

@@ -139,6 +139,7 @@ wire! { Compact:
         29 => SenderRevoked,
         30 => Revoked,
         31 => Job(outcome),
+        32 => Chat(outcome),
     }
 }
 

@@ -32,6 +32,8 @@ pub(super) enum NextAction {
     Finish,
     /// Close the connection at once.
     Drop,
+    /// Hand the connection to the responder, because frames follow instead of lines.
+    Calls,
 }
 
 impl Reader<'_> {
@@ -67,6 +69,7 @@ impl Reader<'_> {
             }
             Ok(Request::Command(command)) => (command, false),
             Ok(Request::CancelOwn(change)) => (Command::Topic(change), true),
+            Ok(Request::Calls) => return NextAction::Calls,
             Ok(request) => {
                 return continue_if_sent(Box::pin(self.pass_request_to_responder(request, &text)).await);
             }
@@ -171,7 +174,7 @@ impl Reader<'_> {
             Request::Jobs(command) => (any, PendingReply::Jobs(command)),
             Request::Schedule(command) => (any, PendingReply::Schedule(command)),
             Request::Conversation(command) => (any, PendingReply::Conversation(command)),
-            Request::Gateway(command) => (any, PendingReply::Gateway(command)),
+            Request::Refusing(command) => (any, PendingReply::Refusing(command)),
             Request::People(command) => (any, PendingReply::People(command)),
             Request::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
             // Name the connection at once, because the next write must carry the name.
@@ -193,7 +196,7 @@ impl Reader<'_> {
                     PendingReply::Stop(Box::new((key, stop.after, stop.detaches))),
                 )
             }
-            Request::Command(_) | Request::CancelOwn(_) | Request::JobWrite(_) => {
+            Request::Command(_) | Request::CancelOwn(_) | Request::JobWrite(_) | Request::Calls => {
                 unreachable!("`line` takes the requests that may use the writer")
             }
         };

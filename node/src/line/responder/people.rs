@@ -1,10 +1,10 @@
-//! Answers `NEWS`, `REMOVE`, `REMOVED`, `RELAY`, `DELETIONS` and `REFUSING`.
+//! Answers `NEWS`, `REMOVE`, `REMOVED`, `RELAY` and `REFUSING`.
 
 use std::sync::Arc;
 
 use wiber_broker::{NotStored, ReadError, RelayListener, platform::runtime};
 use wiber_protocol::{
-    gateway::{GatewayCommand, GatewayReply},
+    gateway::Refusing,
     people::{PeopleCommand, PeopleReply},
 };
 
@@ -42,25 +42,14 @@ impl Responder<'_> {
         Ok(())
     }
 
-    pub(super) async fn answer_gateway_command(
-        &mut self,
-        command: GatewayCommand,
-    ) -> Result<(), Disconnected> {
-        let session = self.session;
-        let result = match command {
-            GatewayCommand::Deletions(topic) => self
-                .wait(session.topic_deletions(&topic))
-                .await?
-                .map(GatewayReply::Deletions),
-            GatewayCommand::Refusing(outage) => {
-                session.note_user_outage(outage).map(|()| GatewayReply::Noted)
-            }
-        };
-        match result {
-            Ok(reply) => reply.write(&mut self.out),
-            Err(error) => self.refuse_read(&error.into(), "the deleted topics"),
+    pub(super) fn note_refusing(&mut self, Refusing(outage): Refusing) {
+        match self.session.note_user_outage(outage) {
+            Ok(()) => self.out.extend(Refusing::NOTED.bytes().chain(
+                *b"
+",
+            )),
+            Err(error) => refusals::write_access_error(error, &mut self.out),
         }
-        Ok(())
     }
 
     fn write_people_reply(&mut self, result: Result<PeopleReply, NotStored>) {

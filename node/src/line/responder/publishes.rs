@@ -36,12 +36,17 @@ impl Responder<'_> {
         let (named, result) = self
             .wait_delivering(self.session.result(submitted), deliveries)
             .await?;
-        self.listed.facts.lock().sent += named.len() as u64;
         self.answer_publishes(&named, heads, result);
         Ok(())
     }
 
-    fn answer_publishes(&mut self, named: &RecordNames, mut heads: &[BatchStart], result: PublishResult) {
+    pub(super) fn answer_publishes(
+        &mut self,
+        named: &RecordNames,
+        mut heads: &[BatchStart],
+        result: PublishResult,
+    ) {
+        self.listed.facts.lock().sent += named.len() as u64;
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
             PublishResult::Forwarded(outcomes) => (outcomes, true),
@@ -274,6 +279,7 @@ impl Responder<'_> {
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
             | PublishOutcome::Revoked
+            | PublishOutcome::Chat(_)
             | PublishOutcome::Job(_)
             | PublishOutcome::TooManyGroups
             | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,

@@ -163,6 +163,7 @@ impl State {
         of_id
             .or_else(|| self.work_queue_refusal(record))
             .or_else(|| self.marker_refusal(record))
+            .or_else(|| self.send_refusal(record, topic))
             .or_else(|| unmet_expectation(record, topic))
             .or_else(|| self.exceeded_limit(record, topic, claims))
     }

@@ -1,9 +1,8 @@
-//! When a conversation is deleted, deletes its read markers too. Otherwise the markers' keys would keep the two
-//! participants' names on disk.
-//!
-//! Markers exist only from log format 6 on, so older formats are not affected.
+//! The read markers of log format 6, which are keys of a hidden topic. A deleted conversation loses them, because
+//! their keys would keep the two names on disk. In log format 7, they move into the rows of the participants.
 
 use wiber_protocol::{
+    chat_op::PARTICIPANTS_FORMAT,
     conversation::{MARKERS_TOPIC, marked_side, marker_key},
     record::Record,
     rpc::PublishOutcome,
@@ -16,13 +15,33 @@ use crate::{
 };
 
 impl State {
-    /// Refuses a read marker whose conversation was deleted after the marker was sent.
+    /// Refuses a read marker whose conversation was deleted after the marker was sent, or that comes after the switch.
     pub(super) fn marker_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         if *record.topic != *MARKERS_TOPIC || mutant::is_broken(Mutant::LateMarkerStored) {
             return None;
         }
         let (topic, _) = marked_side(record.extras().key.as_deref()?)?;
-        (self.topics.existing(topic).is_none()).then_some(PublishOutcome::NoSuchTopic)
+        (self.topics.existing(topic).is_none() || self.format.at_least(PARTICIPANTS_FORMAT))
+            .then_some(PublishOutcome::NoSuchTopic)
+    }
+
+    /// Returns the offset in the hidden topic of the marker of one side of a conversation.
+    pub fn old_marker(&self, conversation: &str, side: usize) -> Option<u64> {
+        let table = self
+            .topics
+            .table(MARKERS_TOPIC)
+            .filter(|table| table.records() > 0)?;
+        Some(table.current_value(&marker_key(conversation, side))?.offset)
+    }
+
+    /// Deletes the marker at the offset `record`. Returns false if it has moved already, or its conversation is deleted.
+    pub(super) fn take_old_marker(&mut self, conversation: &str, side: usize, record: u64) -> bool {
+        let exists = self.old_marker(conversation, side) == Some(record);
+        if exists {
+            self.topics
+                .edit_as_cancellation(&MARKERS_TOPIC.into(), |markers| markers.remove_all(&[record]));
+        }
+        exists
     }
 
     pub(crate) fn check_markers(&self) -> CheckResult {

@@ -74,6 +74,8 @@ pub struct Consumers {
     woken: Vec<u64>,
     /// The topics whose consumers the current entry has changed.
     touched: Vec<Arc<str>>,
+    /// The topics that the current entry has made queues.
+    pub(crate) new_queues: Vec<Arc<str>>,
 }
 
 /// How far an erasure of deleted data has got. The erasure visits the consumers in order (`all/erasing.rs`).
@@ -251,6 +253,7 @@ impl Consumers {
         );
         self.update_counts(&key, &consumer, true);
         self.queue_card_report(&key, consumer.format_rules, CardReport::Opened);
+        self.new_queues.extend(key.is_queue().then(|| key.topic.clone()));
         self.all.insert(key, Arc::new(consumer));
     }
 

@@ -199,6 +199,15 @@ impl DedupWindow {
         Some(id.clock_ms.saturating_add(self.limits.age_ms).saturating_add(1))
     }
 
+    /// Returns whether the window, at the time `clock_ms`, still has every id that was stored at `since_ms` or later.
+    pub(crate) fn is_complete_since(&self, since_ms: u64, clock_ms: u64) -> bool {
+        // A window that has overflowed since then is still full, because none of the later ids has expired.
+        self.queue
+            .front()
+            .is_some_and(|oldest| oldest.clock_ms < since_ms)
+            || self.len() < self.limits.ids && clock_ms <= since_ms.saturating_add(self.limits.age_ms)
+    }
+
     pub fn len(&self) -> usize {
         self.queue.len()
     }
@@ -322,6 +331,7 @@ pub(crate) fn content_hash(record: &Record) -> u64 {
         let repeated = Extras {
             expect_key: None,
             with_next: false,
+            chat_op: None,
             job_op: terms.map(|terms| JobOp::Enqueue(terms).into()),
             ..Extras::clone(extras)
         };

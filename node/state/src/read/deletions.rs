@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::gateway::Deletions;
+use wiber_protocol::calls::Deletions;
 
 use crate::{DELETED_TOPIC_TTL_MS, State, Topic};
 

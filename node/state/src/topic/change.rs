@@ -376,6 +376,7 @@ impl Topic {
         let table = self.purge(u64::MAX);
         self.set_settings(None);
         self.forget_ended();
+        self.participants = None;
         let rare = self.rare_mut();
         rare.generation += 1;
         rare.uncounted_ms = None;

@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
-//!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [table] · bytes of the first span
-//!       · count · { new span: first · count · bytes · clock_ms · segment }*
+//!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [participants] · [table]
+//!       · bytes of the first span · count · { new span: first · count · bytes · clock_ms · segment }*
 //!       · count · { new range: segment · base_offset · first run · run count }*
 //!       · count · { new copied run: last_offset · log_index }*
 //! ```
@@ -21,6 +21,7 @@ use super::{SegmentRange, Span, Topic, ends::DeletionCounts, push_tightly};
 use crate::{
     RunRange, SegmentMeta,
     extent::{SegmentTopic, TopicEnd},
+    mutant::{self, Mutant},
 };
 
 const HAS_SETTINGS: u8 = 1;
@@ -28,6 +29,7 @@ const WAS_DELETED: u8 = 2;
 const HAS_TABLE: u8 = 4;
 const BY_CLUSTER_TIME: u8 = 8;
 const HAS_ENDS: u8 = 16;
+const HAS_PARTICIPANTS: u8 = 32;
 
 wire! { Compact:
     struct Span { first, count, bytes, clock_ms, segment }
@@ -60,6 +62,7 @@ impl Topic {
             .map_or(0, |table| table.records() * 16 + table.key_bytes());
         let lists = self.spans.len() * 24
             + self.copied_runs().len() * 10
+            + self.participants.as_ref().map_or(0, |rows| rows.encoded_bytes())
             + self.deletion_counts().map_or(0, DeletionCounts::encoded_bytes);
         (48 + self.effective_settings().description.len() + lists) as u64 + table
     }
@@ -67,12 +70,15 @@ impl Topic {
     pub(crate) fn put(&self, out: &mut BytesMut, since: EncodingBaseline) {
         put!(out, self.created_index, self.high_watermark);
         put!(out, self.log_start_offset, self.last_log_index);
+        let participants =
+            (self.participants.as_deref()).filter(|_| !mutant::is_broken(Mutant::ParticipantsNotSaved));
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         out.put_u8(
             flag(HAS_SETTINGS, self.has_settings)
                 | flag(WAS_DELETED, self.generation() > 0)
                 | flag(BY_CLUSTER_TIME, self.uncounted_downtime_ms().is_some())
                 | flag(HAS_ENDS, self.deletion_counts().is_some())
+                | flag(HAS_PARTICIPANTS, participants.is_some())
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -87,6 +93,9 @@ impl Topic {
         }
         if let Some(ends) = self.deletion_counts() {
             ends.put(out);
+        }
+        if let Some(participants) = participants {
+            participants.put(out);
         }
         if let Some(table) = self.table() {
             table.put(out, since == EncodingBaseline::START);
@@ -139,6 +148,9 @@ impl Topic {
         if flags & HAS_ENDS != 0 {
             self.rare_mut().ends = Some(Box::new(reader.get("ends")?));
         }
+        self.participants = (flags & HAS_PARTICIPANTS != 0)
+            .then(|| reader.get("participants").map(Box::new))
+            .transpose()?;
         if flags & HAS_TABLE != 0 {
             self.rare_mut()
                 .table

@@ -9,7 +9,9 @@ use std::{
 use wiber_protocol::{job_op::NOTES_TOPIC, status::STATUS_TOPICS};
 
 use super::is_hidden;
-use crate::{ConversationIndex, Invariant, RowTable, Topic, mutant, sorted::reindex, weight::weight};
+use crate::{
+    ConversationIndex, Invariant, RowTable, Topic, mutant, people::Places, sorted::reindex, weight::weight,
+};
 
 /// Sums over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub struct Totals {
     pub open_jobs: u64,
     /// The number of job results that are stored in `results.<queue>` topics, rather than with their jobs.
     pub results: u64,
+    /// The rows of people in conversations.
+    pub participants: u64,
     pub(crate) weight: u64,
     pub(crate) encoded_bytes: u64,
 }
@@ -39,6 +43,7 @@ pub(super) struct SummaryRow {
     result_ms: Option<u64>,
     /// The index of the last log entry that wrote to the topic. `None` for a deleted or hidden topic.
     written: Option<Reverse<u64>>,
+    listed: Places,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -77,6 +82,7 @@ impl SummaryRow {
                 limited_records: topic.table().map_or(0, RowTable::rows_towards_limit),
                 open_jobs: if is_counted { topic.estimate_open_jobs() } else { 0 },
                 results: topic.table().map_or(0, RowTable::result_count),
+                participants: topic.participant_count(),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -90,6 +96,7 @@ impl SummaryRow {
                 .table()
                 .and_then(RowTable::oldest_result)
                 .map(|row| row.clock_ms),
+            listed: Places::of(name, topic),
             written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
         }
     }
@@ -97,16 +104,13 @@ impl SummaryRow {
 
 impl Summary {
     pub(super) fn update(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
-        self.people.update(name, old.written, new.written);
+        self.people.update(name, old.listed, new.listed);
         self.update_sums(name, old, new);
     }
 
     pub(super) fn from_topics(topics: &BTreeMap<Arc<str>, Box<Topic>>) -> Self {
-        let existing = topics.iter().filter(|(_, topic)| topic.exists());
         let mut summary = Self {
-            people: ConversationIndex::from_topics(
-                existing.map(|(name, topic)| (name, topic.last_log_index)),
-            ),
+            people: ConversationIndex::from_topics(topics),
             ..Self::default()
         };
         for (name, topic) in topics {
@@ -125,6 +129,7 @@ impl Summary {
             limited_records: sum(|totals| totals.limited_records),
             open_jobs: sum(|totals| totals.open_jobs),
             results: sum(|totals| totals.results),
+            participants: sum(|totals| totals.participants),
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };

@@ -16,7 +16,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use self::{members::Members, served::FeatureRounds};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::{format_2, format_3, format_4, format_5},
+    released::{format_2, format_3, format_4, format_5, format_6},
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
@@ -230,6 +230,14 @@ fn from_format_5_steps_children_and_unique_names_survive_the_upgrade() {
     let mut cluster = Cluster::open_released_with(format_5::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
     format_5::check_released_data(&cluster);
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn from_format_6_read_markers_survive_the_upgrade() {
+    let mut cluster = Cluster::open_released_with(format_6::ARCHIVE, &released_binary());
+    upgrade_under_load(&mut cluster);
+    format_6::check_released_data(&cluster);
 }
 
 #[test]

@@ -21,6 +21,9 @@ pub struct PublishRequest {
     /// Keeps the line breaks and the white space of `message`. Only the dashboard sets this.
     #[serde(skip)]
     pub exact: bool,
+    /// The newest offset that the sender had read when writing. Only the dashboard sets this.
+    #[serde(skip)]
+    pub seen: Option<u64>,
 }
 
 /// The answer to [`PublishRequest`].

@@ -7,15 +7,19 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use wiber_client::Published;
-use wiber_protocol::conversation::{Conversation, DEFAULT_CONVERSATIONS};
+use wiber_protocol::{
+    calls::{Position, Start},
+    conversation::DEFAULT_CONVERSATIONS,
+};
 
 use super::Session;
 use crate::{
     app_figures::Cause,
     app_port::{
-        payload::{Payload, parse_portable_json, publication},
+        news::Row,
+        payload::{Payload, parse_portable_json, stored_publication},
         refusal::Refusal,
-        store::Start,
+        store::SendOptions,
         user::User,
         wire::{
             Codec,
@@ -38,6 +42,9 @@ struct SendCall {
     #[serde(deserialize_with = "raw_json")]
     data: Vec<u8>,
     encoding: Option<String>,
+    seen: Option<u64>,
+    epoch: Option<String>,
+    quiet: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -45,6 +52,7 @@ struct SendCall {
 struct ReadCall {
     channel: String,
     offset: u64,
+    epoch: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -62,6 +70,13 @@ struct HistoryCall {
     after: Option<u64>,
     epoch: Option<String>,
     limit: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ListResult<'a> {
+    conversations: Vec<Row<'a>>,
+    next_after: Option<String>,
+    unread_total: u64,
 }
 
 #[derive(Serialize)]
@@ -86,16 +101,32 @@ impl Session {
             "send" => self.call_send(user, arguments(call)?).await?,
             "history" => return self.call_history(user, arguments(call)?).await,
             "read" => {
-                let ReadCall { channel, offset } = arguments(call)?;
-                json!({"read": store.mark_read(user, &channel, offset).await?})
+                let ReadCall {
+                    channel,
+                    offset,
+                    epoch,
+                } = arguments(call)?;
+                let position = Position {
+                    offset,
+                    epoch: epoch.unwrap_or_default(),
+                };
+                json!({"read": store.mark_read(user, channel, position).await?})
             }
             "conversations" => {
                 let ListCall { after, limit } = arguments(call)?;
                 let page = store
                     .conversations(user, after, limit.unwrap_or(DEFAULT_CONVERSATIONS))
                     .await?;
-                let rows: Vec<_> = page.conversations.iter().map(conversation_json).collect();
-                json!({"conversations": rows, "next_after": page.next_after})
+                let result = ListResult {
+                    conversations: page
+                        .rows
+                        .iter()
+                        .filter_map(|summary| Row::for_user(summary, user))
+                        .collect(),
+                    next_after: page.next_after,
+                    unread_total: page.unread_total,
+                };
+                return Ok(serde_json::to_vec(&result).expect("rows have only strings and numbers"));
             }
             "typing" => {
                 let TypingCall { channel, data } = arguments(call)?;
@@ -122,10 +153,10 @@ impl Session {
         &self,
         user: &User,
         channel: &str,
-        id: Option<&str>,
+        options: SendOptions<'_>,
         payload: &Payload<'_>,
     ) -> Result<Published, Refusal> {
-        let published = self.port.store.send(user, channel, id, payload).await?;
+        let published = self.port.store.send(user, channel, options, payload).await?;
         self.port
             .roster
             .figures
@@ -151,7 +182,18 @@ impl Session {
                 ));
             }
         };
-        let published = self.send(user, &call.channel, Some(&call.id), &payload).await?;
+        if call.seen.is_none() && call.epoch.is_some() {
+            return Err(Refusal::bad_request("`epoch` goes with `seen`"));
+        }
+        let options = SendOptions {
+            id: Some(&call.id),
+            seen: call.seen.map(|offset| Position {
+                offset,
+                epoch: call.epoch.unwrap_or_default(),
+            }),
+            is_quiet: call.quiet == Some(true),
+        };
+        let published = self.send(user, &call.channel, options, &payload).await?;
         Ok(json!({"offset": published.offset, "duplicate": published.duplicate}))
     }
 
@@ -173,12 +215,12 @@ impl Session {
             .await?;
         let result = HistoryResult {
             publications: page
-                .records
+                .messages
                 .iter()
-                .map(|record| publication(Codec::Json, record))
+                .map(|record| stored_publication(Codec::Json, &call.channel, record))
                 .collect(),
             offset: page.high_watermark,
-            epoch: page.epoch,
+            epoch: page.epoch.to_string(),
             more: page.may_have_more,
         };
         Ok(serde_json::to_vec(&result).expect("publications for JSON clients embed only valid JSON"))
@@ -192,19 +234,4 @@ fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
     };
     serde_json::from_slice(json)
         .map_err(|error| Refusal::bad_request(&format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
-}
-
-fn conversation_json(conversation: &Conversation) -> Value {
-    let last = conversation.last.as_ref().map(
-        |last| json!({"offset": last.offset, "user": last.sender, "text": last.text, "time": last.at_ms}),
-    );
-    json!({
-        "channel": conversation.topic,
-        "with": conversation.with,
-        "offset": conversation.high_watermark,
-        "read": conversation.read,
-        "read_by_other": conversation.read_by_other,
-        "unread": conversation.unread,
-        "last": last,
-    })
 }

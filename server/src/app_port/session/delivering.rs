@@ -9,7 +9,6 @@ use super::{Session, subscribing::Source};
 use crate::app_port::{
     mailbox::MailboxItem,
     refusal::{Refusal, UnsubscribeReason},
-    rights::Right,
 };
 
 /// Records that are ready are written together, up to this size.
@@ -22,13 +21,13 @@ impl Session {
         for letter in self.mailbox.take(context.waker())? {
             match (letter, self.user()) {
                 (MailboxItem::Frame(frame), _) => frames.push(frame),
-                (MailboxItem::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
-                    frames.push(frame);
+                (MailboxItem::News(news), Some(user)) => {
+                    frames.extend(news.for_user(user).map(|push| self.mailbox.codec.encode(&push)));
                 }
                 (MailboxItem::End(channel, ending), Some(user)) => {
                     self.end_subscription(&mut state, user, &channel, ending);
                 }
-                (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
+                (MailboxItem::News(_) | MailboxItem::End(..), _) => {}
             }
         }
         let (mut place, mut bytes) = (0, 0);

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
-use wiber_protocol::gateway::{GatewayCommand, UserOutage};
+use wiber_protocol::gateway::{Refusing, UserOutage};
 
 use super::Store;
 use crate::{app_figures::Health, app_port::limits::Limits};
@@ -42,8 +42,7 @@ impl Store {
             tracing::info!("users are served again");
         }
         let tell = async |outage| {
-            let command = GatewayCommand::Refusing(outage);
-            let answer = timeout(patience, Box::pin(self.client.ask_as_gateway(&command))).await;
+            let answer = timeout(patience, Box::pin(self.client.report_refusing(Refusing(outage)))).await;
             tracing::debug!(?answer, ?outage, "reporting to a node that all users are refused");
         };
         join_all(outages.into_iter().map(tell)).await;

@@ -1,20 +1,16 @@
 //! Follows topics, and reads history and lists, for a user.
 
-use tokio::time::{Instant, sleep_until};
-use wiber_client::{
-    Consistency, ConversationPage, ConversationQuery, Read, ReadError, ReadFrom, ReadPage, RecordLine,
-    Subscribe, SubscribeStart, tails::EndError,
-};
-use wiber_protocol::{
-    conversation::{Conversation, MAX_CONVERSATIONS},
-    gateway::{GatewayCommand, GatewayReply},
-};
+use std::{sync::Arc, time::Duration};
 
-use super::Store;
+use tokio::time::{Instant, sleep_until, timeout};
+use wiber_client::{ConversationQuery, RecordLine, Subscribe, SubscribeStart};
+use wiber_protocol::calls::{Call, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start};
+
+use super::{Store, check_right, followed::FollowedTopic};
 use crate::{
+    app_figures::Cause,
     app_port::{
         limits::{RefusingRateLimit, WaitingRateLimit},
-        position::{Absence, Epoch, StoredOffsets},
         refusal::Refusal,
         rights::{PERSONAL_PREFIX, Right},
         user::User,
@@ -23,9 +19,8 @@ use crate::{
     feeds::Reader,
 };
 
-/// A page of history has at most `PAGE_RECORDS` records and `PAGE_BYTES` bytes. Python's SDK accepts no frame above 1 MiB.
-const PAGE_RECORDS: u64 = 300;
-const PAGE_BYTES: usize = 256 << 10;
+/// A page is refused if it waits this long for the user's own earlier pages. The SDK would time out before the answer.
+const MAX_WAIT_FOR_OWN_PAGES: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenedBy {
@@ -38,6 +33,7 @@ pub(crate) enum OpenedBy {
 /// Where a subscription gets its records: a reader that delivers a topic's records after `offset`.
 pub(crate) struct Following {
     pub reader: Reader,
+    pub topic: Arc<FollowedTopic>,
     pub epoch: Epoch,
     pub offset: u64,
     /// The topic's first stored offset. All records below it are deleted, including any that the client has already
@@ -46,24 +42,6 @@ pub(crate) struct Following {
     /// The reader has caught up when it has delivered this offset.
     pub end: u64,
     pub is_recovered: bool,
-}
-
-/// The position at which a page of history starts.
-#[derive(Clone, Copy)]
-pub(crate) enum Start {
-    Oldest,
-    Newest,
-    After(u64),
-    Before(u64),
-}
-
-pub(crate) struct HistoryPage {
-    /// Oldest first.
-    pub records: Vec<RecordLine>,
-    pub epoch: String,
-    pub high_watermark: u64,
-    /// `false` if the next page in the same direction would be empty.
-    pub may_have_more: bool,
 }
 
 impl Store {
@@ -77,49 +55,34 @@ impl Store {
         opener: OpenedBy,
     ) -> Result<Option<Following>, Refusal> {
         match opener {
-            OpenedBy::Client => user.try_consume(RefusingRateLimit::Reads)?,
+            OpenedBy::Client => user.account.try_subscribe(Instant::now())?,
             // A token with more channels than one burst of reads could otherwise never connect.
             OpenedBy::Claim => user.account.overdraw_reads(Instant::now()),
         }
-        self.check_right(user, Right::Subscribe, channel).await?;
+        check_right(user, Right::Subscribe, channel)?;
         if channel.starts_with(PERSONAL_PREFIX) {
             return Ok(None);
         }
-        let saved = match saved {
-            Some((offset @ 1.., epoch)) => Some((offset, self.resolve_epoch(user, channel, epoch).await?)),
-            other => other.map(|_| (0, String::new())),
-        };
-        let recovered = |extent: &StoredOffsets| {
-            let (offset, epoch) = saved.as_ref()?;
-            extent.can_resume_from(*offset, epoch).then_some(*offset)
-        };
-        let newest = Read::new(channel, ReadFrom::Last);
-        let mut extent = self.stored_offsets(channel).await?;
-        if saved.is_some() && recovered(&extent).is_none() {
-            // Confirm with a strong read before reporting lost records, because a single node may just be behind.
-            self.read(user, newest.clone().limit(0), Consistency::Strong)
-                .await?;
-            extent = self.stored_offsets(channel).await?;
-        }
-        let resumed = recovered(&extent)
-            .filter(|offset| *offset == extent.high_watermark || self.may_recover(user, channel));
+        let topic = self.followed.add(channel);
+        let position = saved.map(|(offset, epoch)| Position {
+            offset,
+            epoch: epoch.to_owned(),
+        });
+        let extent = self.open(channel, position).await?;
+        topic.confirm();
+        let resumed = (saved.map(|(offset, _)| offset)).filter(|offset| {
+            extent.can_resume && (*offset == extent.high_watermark || self.may_recover(user, channel))
+        });
         let offset = resumed.unwrap_or(extent.high_watermark);
-        let mut end = offset;
-        if offset < extent.high_watermark {
-            // Look up the newest record that still exists. Do not use the high watermark: if that record has expired,
-            // the client would wait for it forever.
-            let page = self.read(user, newest.limit(1), Consistency::Local).await?;
-            end = match page.records.last() {
-                _ if page.high_watermark < extent.high_watermark => extent.high_watermark,
-                last => last.map_or(offset, |last| offset.max(last.offset)),
-            };
-        }
+        // Not the high watermark: if that record has expired, the client would wait for it forever.
+        let end = offset.max(extent.newest);
         let reader = self
             .messages
             .metered(user.connection.clone())
             .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
         Ok(Some(Following {
             reader: reader.map_err(|error| self.rejection_refusal(&error))?,
+            topic,
             is_recovered: resumed.is_some(),
             start: extent.log_start_offset,
             epoch: extent.epoch,
@@ -143,47 +106,12 @@ impl Store {
         has_right || !self.recovery_needs_history
     }
 
-    /// Returns the topic's epoch if `epoch` is from the time before the topic, and holds for it. Otherwise returns
-    /// `epoch`.
-    async fn resolve_epoch(&self, user: &User, topic: &str, epoch: &str) -> Result<String, Refusal> {
-        let Some((cluster, absence)) = Absence::parse(epoch) else {
-            return Ok(epoch.to_owned());
+    pub(super) async fn open(&self, topic: &str, saved: Option<Position>) -> Result<Opened, Refusal> {
+        let call = Call::Open {
+            topic: topic.to_owned(),
+            saved,
         };
-        let turn = self.acquire_read_permit(Consistency::Strong).await?;
-        let reply = Box::pin(
-            self.client
-                .ask_as_gateway(&GatewayCommand::Deletions(topic.to_owned())),
-        )
-        .await;
-        drop(turn);
-        let Some(GatewayReply::Deletions(deletions)) =
-            reply.map_err(|error| self.read_error_refusal(&error))?
-        else {
-            return Ok(epoch.to_owned());
-        };
-        let StoredOffsets {
-            epoch: current,
-            at_ms: now_ms,
-            ..
-        } = self.stored_offsets(topic).await?;
-        if current.created_index() != deletions.created {
-            return Err(Refusal::UNAVAILABLE);
-        }
-        let mut holds = absence.is_ended_by(&deletions, now_ms, now_ms);
-        if !holds && deletions.created.is_some() && deletions.count == 0 {
-            // The client may have been away for long. The oldest record then shows that the topic is old enough.
-            let oldest = Read::new(topic, ReadFrom::Since(0)).limit(1);
-            let page = self.read(user, oldest, Consistency::Strong).await?;
-            holds = page
-                .records
-                .iter()
-                .any(|first| absence.is_ended_by(&deletions, first.corrected_us / 1_000, now_ms));
-        }
-        Ok(if holds && *current.cluster == *cluster {
-            current.to_string()
-        } else {
-            epoch.to_owned()
-        })
+        self.call(call, &mut 0, Reply::opened).await
     }
 
     /// Reads a page of history. Fails if the offset in `start` comes from another `epoch` than the topic's current one.
@@ -196,44 +124,20 @@ impl Store {
         epoch: &str,
         limit: u64,
     ) -> Result<HistoryPage, Refusal> {
-        self.authorize(user, RefusingRateLimit::Reads, Right::History, channel)
-            .await?;
-        let read = Read::new(channel, ReadFrom::Last)
-            .limit(limit.min(PAGE_RECORDS))
-            .max_bytes(PAGE_BYTES);
-        let read = match start {
-            _ if limit == 0 => read,
-            Start::Newest => read,
-            Start::Before(offset) => read.before(offset.max(1)),
-            Start::Oldest => read.from(ReadFrom::Since(0)),
-            Start::After(offset) => read.from(ReadFrom::Offset(offset.saturating_add(1))),
-        };
-        let is_of_empty_channel = |current: &Epoch| {
-            current.created_index().is_none() && epoch.split('_').next() == Some(&current.cluster)
-        };
-        let epoch = self.resolve_epoch(user, channel, epoch).await?;
-        let has_start = |page: &ReadPage, current: &Epoch| match start {
-            Start::After(offset) if offset > page.high_watermark => false,
-            Start::After(1..) | Start::Before(1..) => {
-                epoch.is_empty() || epoch == current.to_string() || is_of_empty_channel(current)
-            }
-            _ => true,
-        };
-        let (page, current) = self.read_current(user, channel, read, has_start).await?;
-        let may_have_more = match start {
-            _ if limit == 0 => page.log_start_offset <= page.high_watermark,
-            Start::Newest | Start::Before(_) => page
-                .records
-                .first()
-                .is_some_and(|first| first.offset > page.log_start_offset),
-            Start::Oldest | Start::After(_) => page.next_offset <= page.high_watermark,
-        };
-        Ok(HistoryPage {
-            records: page.records,
-            epoch: current.to_string(),
-            high_watermark: page.high_watermark,
-            may_have_more,
-        })
+        user.try_consume(RefusingRateLimit::Reads)?;
+        check_right(user, Right::History, channel)?;
+        let (topic, epoch) = (channel.to_owned(), epoch.to_owned());
+        self.read_page(
+            user,
+            Call::History {
+                topic,
+                start,
+                epoch,
+                limit,
+            },
+            Reply::history,
+        )
+        .await
     }
 
     /// Lists the user's conversations, without those that the user may not subscribe to.
@@ -242,119 +146,45 @@ impl Store {
         user: &User,
         after: Option<String>,
         limit: u64,
-    ) -> Result<ConversationPage, Refusal> {
-        let queues = self.queues.lock().clone();
-        let is_visible =
-            |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
-        let mut page = self.list(user, after, limit).await?;
-        // The cursor `next_after` names the topic of the page's last row. To avoid revealing a topic that the user must
-        // not see, extend the page until it ends with a visible row.
-        while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
-            page.conversations.retain(is_visible);
-            let mut next = self
-                .list(user, page.next_after.clone(), MAX_CONVERSATIONS)
-                .await?;
-            if let Some(place) = next.conversations.iter().position(is_visible) {
-                next = self.list(user, page.next_after, place as u64 + 1).await?;
-            }
-            page.conversations.append(&mut next.conversations);
-            page.next_after = next.next_after;
-        }
-        page.conversations.retain(is_visible);
-        for row in &mut page.conversations {
-            row.last.take_if(|_| !user.may(Right::History, &row.topic));
-        }
-        Ok(page)
-    }
-
-    async fn list(
-        &self,
-        user: &User,
-        after: Option<String>,
-        limit: u64,
-    ) -> Result<ConversationPage, Refusal> {
+    ) -> Result<ListPage, Refusal> {
         user.try_consume(RefusingRateLimit::Reads)?;
         let mut query = ConversationQuery::new(user.name());
-        (query.after, query.limit) = (after, limit.clamp(1, MAX_CONVERSATIONS));
+        query.after = after;
         if query.after.is_some() && query.place().is_none() {
             return Err(Refusal::bad_request(
                 "`after` is the `next_after` of the previous page",
             ));
         }
-        let turn = self.acquire_read_permit(Consistency::Strong).await?;
-        let page = Box::pin(self.client.conversations(&query))
-            .await
-            .map_err(|error| self.read_error_refusal(&error))?;
-        drop(turn);
-        // Charge the user's rate limit three records per conversation: its last message and its two read markers.
-        throttle_records(user, vec![0; 3 * page.conversations.len()]).await;
-        Ok(page)
+        let (person, after, listable) = (query.person, query.after, user.rights.read().listable());
+        self.read_page(
+            user,
+            Call::List {
+                person,
+                after,
+                limit,
+                listable,
+            },
+            Reply::list,
+        )
+        .await
     }
 
-    pub(super) async fn stored_offsets(&self, topic: &str) -> Result<StoredOffsets, Refusal> {
-        match Box::pin(self.messages.topic_end(topic)).await {
-            Ok(end) => Ok(StoredOffsets::from(&end)),
-            Err(EndError::Refused(reason)) => Err(self.rejection_refusal(&reason)),
-            Err(error) => Err(self.read_error_refusal(&ReadError::Unavailable(error.to_string()))),
-        }
-    }
-
-    /// Reads an up-to-date page, with a cheap local read if possible.
-    ///
-    /// A strong read, shared between concurrent users, first gets the topic's offset range. If the locally read page is
-    /// behind that range, or fails `has_start`, it is read again with a strong read.
-    ///
-    /// `has_start` checks that the topic still has the client's position. The position counts as lost only if the
-    /// strong read fails this check too.
-    async fn read_current(
+    /// Makes a call that reads the log, and lets the user wait until their rate allows for its cost.
+    async fn read_page<T>(
         &self,
         user: &User,
-        topic: &str,
-        read: Read,
-        has_start: impl Fn(&ReadPage, &Epoch) -> bool,
-    ) -> Result<(ReadPage, Epoch), Refusal> {
-        let belongs = |page: &ReadPage, epoch: &Epoch| {
-            page.records.first().is_none_or(|first| {
-                epoch
-                    .created_index()
-                    .is_some_and(|origin| origin <= first.log_index)
-            })
-        };
-        let extent = self.stored_offsets(topic).await?;
-        match self.read(user, read.clone(), Consistency::Local).await {
-            Ok(page)
-                if page.high_watermark >= extent.high_watermark
-                    && page.log_start_offset >= extent.log_start_offset
-                    && belongs(&page, &extent.epoch)
-                    && has_start(&page, &extent.epoch) =>
-            {
-                return Ok((page, extent.epoch));
-            }
-            Err(refusal) if refusal != Refusal::UNRECOVERABLE => return Err(refusal),
-            _ => {}
+        call: Call,
+        pick: fn(Reply) -> Option<T>,
+    ) -> Result<T, Refusal> {
+        let turn = timeout(MAX_WAIT_FOR_OWN_PAGES, user.account.page_turns.acquire()).await;
+        let _turn =
+            turn.map_err(|_| Refusal::too_fast(Cause::Reads, "a user's earlier pages are still being read"))?;
+        let mut cost = 0;
+        let page = self.call(call, &mut cost, pick).await?;
+        if let Some(until) = user.account.spend_cost(cost, Instant::now()) {
+            let _held = user.connection.charge(wiber_protocol::calls::PAGE_BYTES);
+            sleep_until(until).await;
         }
-        let page = self.read(user, read, Consistency::Strong).await?;
-        let epoch = self.stored_offsets(topic).await?.epoch;
-        if !has_start(&page, &epoch) {
-            return Err(Refusal::UNRECOVERABLE);
-        }
-        // The page and the epoch come from two requests, and the topic may have been replaced in between. So check that
-        // they match.
-        belongs(&page, &epoch)
-            .then_some((page, epoch))
-            .ok_or(Refusal::UNAVAILABLE)
-    }
-
-    async fn read(&self, user: &User, read: Read, consistency: Consistency) -> Result<ReadPage, Refusal> {
-        let turn = self.acquire_read_permit(consistency).await?;
-        let client = self.client.metered(user.connection.clone());
-        let page = Box::pin(client.read_page(&read.consistency(consistency)))
-            .await
-            .map_err(|error| self.read_error_refusal(&error))?;
-        drop(turn);
-        let sizes: Vec<_> = page.records.iter().map(size_of_body).collect();
-        let _held = user.connection.charge(sizes.iter().sum());
-        throttle_records(user, sizes).await;
         Ok(page)
     }
 }

@@ -1,12 +1,16 @@
 //! Stores a user's messages and read markers.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::sync::atomic::Ordering::Relaxed;
 
-use tokio::time::{Instant, timeout};
-use wiber_client::{Consistency, Publish, PublishError, Published};
-use wiber_protocol::{conversation::HEADER_SENDER, denial, line::check_id};
+use tokio::time::Instant;
+use wiber_client::{PublishError, Published, calls::CallError};
+use wiber_protocol::{
+    calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
+    denial,
+    line::check_id,
+};
 
-use super::Store;
+use super::{CALL_TIMEOUT, Store, check_right};
 use crate::{
     app_figures::Cause,
     app_port::{
@@ -18,12 +22,16 @@ use crate::{
     },
 };
 
-/// `SEND_TIMEOUT` plus `MARK_TIMEOUT` must stay below 5 s, because an SDK times out a command after 5 s.
-const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
-const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ID_BYTES: usize = 128;
-/// The disk space of a message and of its sender's read marker, without the data, the id and the names.
+/// The disk space of a message and of the record that marks it as read, without the data, the id and the names.
 const RECORD_BYTES: usize = 350;
+
+#[derive(Default)]
+pub(crate) struct SendOptions<'a> {
+    pub id: Option<&'a str>,
+    pub seen: Option<Position>,
+    pub is_quiet: bool,
+}
 
 impl Store {
     /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
@@ -32,81 +40,68 @@ impl Store {
         &self,
         user: &User,
         channel: &str,
-        id: Option<&str>,
+        SendOptions { id, seen, is_quiet }: SendOptions<'_>,
         payload: &Payload<'_>,
     ) -> Result<Published, Refusal> {
-        let is_known = self.is_cached_non_queue(channel);
-        self.authorize(user, RefusingRateLimit::Messages, Right::Publish, channel)
-            .await?;
+        user.try_consume(RefusingRateLimit::Messages)?;
+        check_right(user, Right::Publish, channel)?;
         let (bytes, max_bytes) = (payload.bytes().len(), user.account.limits.size_bytes);
         if bytes > max_bytes as usize {
             return Err(too_large(max_bytes.into()));
         }
-        let mut publish = Publish::new(channel, payload.body(user.name(), channel))
-            .header(HEADER_SENDER, user.name())
-            .deadline(SEND_TIMEOUT);
-        if let Some(id) = id {
-            if id.len() > MAX_ID_BYTES || check_id(id).is_err() {
-                return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
-            }
-            publish = publish.id(id_prefix(user.name()) + id);
+        if id.is_some_and(|id| id.len() > MAX_ID_BYTES || check_id(id).is_err()) {
+            return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
         }
-        let is_new = !is_known && !self.exists(channel).await?;
-        if is_new {
-            user.try_consume(RefusingRateLimit::Conversations)?;
+        let message = NewMessage {
+            topic: channel.to_owned(),
+            person: user.name().to_owned(),
+            id: id.map_or_else(|| self.client.make_id(), |id| id_prefix(user.name()) + id),
+            body: payload.body(user.name(), channel).into(),
+            seen,
+            is_quiet,
+            user: None,
+        };
+        // The channel is also in the reader's record, and the user's name is also the prefix of a text.
+        let bytes =
+            (RECORD_BYTES + bytes + id.map_or(0, str::len) + 2 * (channel.len() + user.name().len())) as u64;
+        let (until, _place) = (Instant::now() + CALL_TIMEOUT, self.place_for_call(true).await?);
+        if let Some(published) = self.publish(user, message.clone(), (bytes, false), until).await? {
+            return Ok(published);
         }
-        // The channel is also the marker's key, and the user's name is also the prefix of a text.
-        let cost = RECORD_BYTES + bytes + id.map_or(0, str::len) + 2 * (channel.len() + user.name().len());
-        let published = self
-            .publish(user, &publish, cost as u64, is_new)
-            .await
-            .inspect_err(|refusal| {
-                if is_new && *refusal != Refusal::OUTCOME_UNKNOWN {
-                    user.account.refund_conversation();
-                }
-            })?;
-        if !is_known {
-            self.cache_non_queue(channel);
-        }
-        if let Some(offset) = published
-            .offset
-            .filter(|_| is_conversation_of(user.name(), channel))
+        user.try_consume(RefusingRateLimit::Conversations)?;
+        let published = self.publish(user, message, (bytes, true), until).await;
+        if published
+            .as_ref()
+            .is_err_and(|refusal| *refusal != Refusal::OUTCOME_UNKNOWN)
         {
-            let marked = timeout(MARK_TIMEOUT, self.client.mark_read(channel, user.name(), offset)).await;
-            if !matches!(marked, Ok(Ok(_))) {
-                tracing::debug!(
-                    ?marked,
-                    channel,
-                    "a message is stored, but may count as unread for its sender"
-                );
-            }
+            user.account.refund_conversation();
         }
-        Ok(published)
+        published?.ok_or(Refusal::UNAVAILABLE)
     }
 
     /// Moves the user's read marker forward, and returns its resulting offset.
-    pub(crate) async fn mark_read(&self, user: &User, channel: &str, offset: u64) -> Result<u64, Refusal> {
-        self.authorize(user, RefusingRateLimit::Reads, Right::Subscribe, channel)
-            .await?;
-        if !is_conversation_of(user.name(), channel) {
+    pub(crate) async fn mark_read(
+        &self,
+        user: &User,
+        topic: String,
+        position: Position,
+    ) -> Result<u64, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        check_right(user, Right::Subscribe, &topic)?;
+        if !is_conversation_of(user.name(), &topic) {
             return Err(Refusal::DENIED);
         }
-        self.client
-            .mark_read(channel, user.name(), offset)
-            .await
-            .map_err(|error| self.read_error_refusal(&error))
-    }
-
-    async fn exists(&self, topic: &str) -> Result<bool, Refusal> {
-        let extent = self.stored_offsets(topic).await?;
-        if extent.epoch.created_index().is_none() || extent.log_start_offset <= extent.high_watermark {
-            return Ok(extent.epoch.created_index().is_some());
-        }
-        // The topic has no records left. An empty topic and a deleted topic have the same offset range, so ask the
-        // cluster whether the topic still exists.
-        let _turn = self.acquire_read_permit(Consistency::Strong).await?;
-        let found = Box::pin(self.client.topic(topic)).await;
-        Ok(found.map_err(|error| self.read_error_refusal(&error))?.is_some())
+        let person = user.name().to_owned();
+        self.call(
+            Call::Read {
+                topic,
+                person,
+                position,
+            },
+            &mut 0,
+            Reply::read,
+        )
+        .await
     }
 
     /// Deducts a message from the user's budget and from the room of all users, or refuses it.
@@ -141,15 +136,35 @@ impl Store {
         admitted.inspect_err(|_| self.figures.usage.lock().refund(user.name(), bytes))
     }
 
+    /// Returns `None` if the message would create a topic, and `may_create` is false.
     async fn publish(
         &self,
         user: &User,
-        publish: &Publish,
-        bytes: u64,
-        is_new_topic: bool,
-    ) -> Result<Published, Refusal> {
-        self.reserve(user, bytes, is_new_topic)?;
-        let result = Box::pin(self.client.send(publish)).await;
+        mut message: NewMessage,
+        (bytes, may_create): (u64, bool),
+        until: Instant,
+    ) -> Result<Option<Published>, Refusal> {
+        self.reserve(user, bytes, may_create)?;
+        let (may_search, mut cost) = (user.account.spend_cost(0, Instant::now()).is_none(), 0);
+        message.user = Some(Allowance {
+            may_create,
+            may_search,
+        });
+        let result = Box::pin(self.client.send_as_person(message, until, &mut cost)).await;
+        user.account.spend_cost(cost, Instant::now());
+        let result = match result {
+            Ok(result) => result,
+            Err(CallError::Unknown(reason)) => Err(PublishError::Unknown(reason)),
+            Err(error) => {
+                self.figures.usage.lock().refund(user.name(), bytes);
+                let needs_topic = error == CallError::Declined(Declined::NeedsTopic);
+                return if needs_topic {
+                    Ok(None)
+                } else {
+                    Err(self.call_refusal(&error))
+                };
+            }
+        };
         let is_denied =
             matches!(&result, Err(PublishError::Rejected(reason)) if denial::is_of_command(reason));
         if is_denied || result.is_ok() {
@@ -166,7 +181,7 @@ impl Store {
         } else {
             self.figures.stored_bytes.fetch_add(bytes, Relaxed);
         }
-        result.map_err(|error| match error {
+        result.map(Some).map_err(|error| match error {
             PublishError::IdConflict { .. } => Refusal::bad_request("this `id` was used for another message"),
             PublishError::TooLarge { max_bytes } => too_large(max_bytes),
             PublishError::TooManyTopics { .. } => self.log_and_refuse(&error, Refusal::TOO_MANY_TOPICS),

@@ -29,13 +29,19 @@ pub(super) const MAX_WRITE_ATTEMPTS: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum NotStored {
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(ReadError),
     /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
     /// The outcome is unknown: the change might have been stored. It is safe to try again.
     #[error("the change was not committed in time")]
     Unconfirmed,
+}
+
+impl<E: Into<ReadError>> From<E> for NotStored {
+    fn from(error: E) -> Self {
+        Self::Read(error.into())
+    }
 }
 
 /// A hidden topic with one record for each key.
@@ -125,17 +131,24 @@ impl Session {
             Some(change) => vec![stamper.topic_op(&moment, topic.name.into(), None, change)],
             None => writes.into_iter().map(record).collect(),
         };
+        let outcomes = self.commit_change(replica, records).await?;
+        (outcomes.into_iter()).try_fold(true, |all, outcome| Ok(topic.is_stored(outcome)? && all))
+    }
+
+    pub(super) async fn commit_change(
+        &self,
+        replica: &Replica,
+        records: Vec<Record>,
+    ) -> Result<Vec<PublishOutcome>, NotStored> {
         match self.commit(records, Route::Known).await {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => {
                 self.memory.own_writes.expect_change(replica);
-                (outcomes.into_iter()).try_fold(true, |all, outcome| Ok(topic.is_stored(outcome)? && all))
+                Ok(outcomes)
             }
             PublishResult::NoRoom => Err(NotStored::Refused(
                 "the leader's disk is full, or those of its followers: free some space".to_owned(),
             )),
-            PublishResult::NotLeader | PublishResult::Unreachable(_) => {
-                Err(ReadError::from(AccessError::NotLeader).into())
-            }
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(AccessError::NotLeader.into()),
             PublishResult::Unknown => Err(NotStored::Unconfirmed),
         }
     }

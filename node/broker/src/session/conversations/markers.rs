@@ -1,38 +1,16 @@
 //! Moves read markers, which say how far a person has read in a conversation.
-//!
-//! A marker is a record of [`MARKERS_TOPIC`]. Its key is `<side> <topic>`, where the side (0 or 1) picks one of the
-//! conversation's two people. Its body is `<origin> <offset>`. The origin changes when the topic's offsets restart.
-
-use std::collections::BTreeMap;
 
 use wiber_protocol::{
-    conversation::{MARKERS_TOPIC, Mark, marker_key, side_of},
-    topic_op::Discard,
+    chat_op::{ChatOp, ChatOutcome, PARTICIPANTS_FORMAT},
+    conversation::{Mark, side_of},
+    rpc::PublishOutcome,
 };
 
-use super::{
-    ConversationExtent,
-    hidden::{HiddenTopic, KeyWrite, MAX_WRITE_ATTEMPTS, NotStored},
-};
+use super::hidden::{MAX_WRITE_ATTEMPTS, NotStored};
 use crate::{
-    platform::pauses::yield_if_slice_used,
-    session::{ReadError, Session},
+    replica::Replica,
+    session::{AccessError, Session},
 };
-
-const MARKERS: HiddenTopic = HiddenTopic {
-    name: MARKERS_TOPIC,
-    share_of_tracked: 4,
-    discard: Discard::Old,
-};
-
-/// Returns the offset that is stored in the `body` of a read marker, which says how far a person has read. Returns 0 if
-/// the topic's offsets have restarted since the marker was written.
-pub(super) fn offset_in(body: &[u8], origin: u64) -> u64 {
-    let offset = body.strip_prefix(format!("{origin} ").as_bytes());
-    offset
-        .and_then(|offset| str::from_utf8(offset).ok()?.parse().ok())
-        .unwrap_or(0)
-}
 
 impl Session {
     /// Moves read markers in one commit, and returns the resulting offset of each marker. A marker never moves
@@ -41,40 +19,89 @@ impl Session {
     /// The user needs the right to read the topics, as for an acknowledgement. An error does not mean that nothing
     /// changed: some of the markers might have moved.
     pub async fn mark_read(&self, marks: &[Mark]) -> Result<Vec<u64>, NotStored> {
-        let mut offsets = BTreeMap::new();
+        self.mark_read_in(marks, None).await
+    }
+
+    /// Like [`Self::mark_read`]. With `created`, marks nothing in a topic that another log entry has created.
+    pub(crate) async fn mark_read_in(
+        &self,
+        marks: &[Mark],
+        created: Option<u64>,
+    ) -> Result<Vec<u64>, NotStored> {
         for mark in marks {
-            self.check_reader(&mark.topic).map_err(ReadError::from)?;
-            let highest = offsets.entry((&mark.topic, &mark.person)).or_insert(0);
-            *highest = mark.offset.max(*highest);
+            self.check_reader(&mark.topic)?;
+        }
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
+        // A commit is decided by the newest state. Any other answer needs a node that is known to be current.
+        let has_rows = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
+        if has_rows() && unmoved_markers(&replica, marks).is_none() {
+            return self.commit_markers(&replica, marks, created).await;
         }
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            let replica = self.strong_replica().await.map_err(ReadError::from)?;
-            let mut writes = Vec::new();
-            for ((topic, person), offset) in &mut offsets {
-                yield_if_slice_used().await;
-                let found = ConversationExtent::with_markers(&replica, topic)
-                    .await
-                    .map_err(ReadError::from)?;
-                let (Some(side), Some((extent, read))) = (side_of(topic, person), found) else {
-                    *offset = 0;
-                    continue;
+            self.strong_replica().await?;
+            if has_rows() {
+                return match unmoved_markers(&replica, marks) {
+                    Some(offsets) => Ok(offsets),
+                    None => self.commit_markers(&replica, marks, created).await,
                 };
-                *offset = (*offset).min(extent.high_watermark).max(read[side]);
-                if *offset > read[side] {
-                    writes.push(KeyWrite {
-                        key: marker_key(topic, side),
-                        replaces: extent.markers[side],
-                        body: format!("{} {offset}", extent.origin),
-                    });
-                }
             }
-            if writes.is_empty() || self.write_hidden(&replica, &MARKERS, writes).await? {
-                return Ok(marks
-                    .iter()
-                    .map(|mark| offsets[&(&mark.topic, &mark.person)])
-                    .collect());
+            if let Some(offsets) = Box::pin(self.mark_in_hidden_topic(&replica, marks)).await? {
+                return Ok(offsets);
             }
         }
         Err(NotStored::Unconfirmed)
     }
+
+    async fn commit_markers(
+        &self,
+        replica: &Replica,
+        marks: &[Mark],
+        created: Option<u64>,
+    ) -> Result<Vec<u64>, NotStored> {
+        let (stamper, mut records) = (self.broker.stamper(), Vec::new());
+        for mark in marks {
+            let old = replica.old_markers(&mark.topic).await?.into_iter().flatten();
+            records.extend(old.map(|marker| stamper.chat_op(&mark.topic, marker.adoption())));
+        }
+        let adoptions = records.len();
+        // The highest offset goes first, so that a marker that is named twice has one answer.
+        let mut order: Vec<_> = marks.iter().enumerate().collect();
+        order.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.offset));
+        records.extend(order.iter().map(|(_, mark)| {
+            let (person, offset) = (mark.person.clone(), mark.offset);
+            stamper.chat_op(
+                &mark.topic,
+                ChatOp::Read {
+                    person,
+                    offset,
+                    created,
+                },
+            )
+        }));
+        let (outcomes, mut offsets) = (self.commit_change(replica, records).await?, vec![0; marks.len()]);
+        for ((at, _), outcome) in order.iter().zip(&outcomes[adoptions..]) {
+            let PublishOutcome::Chat(ChatOutcome::Read(offset)) = outcome else {
+                return Err(NotStored::Unconfirmed);
+            };
+            offsets[*at] = *offset;
+        }
+        Ok(offsets)
+    }
+}
+
+/// Returns the markers if `marks` would move none of them in this node's state.
+fn unmoved_markers(replica: &Replica, marks: &[Mark]) -> Option<Vec<u64>> {
+    let state = replica.state.read();
+    let unmoved = marks.iter().map(|mark| {
+        let (Some(topic), Some(side)) = (
+            state.topics.existing(&mark.topic),
+            side_of(&mark.topic, &mark.person),
+        ) else {
+            return Some(0);
+        };
+        let read = topic.markers()[side];
+        (read >= mark.offset.min(topic.high_watermark) && state.old_marker(&mark.topic, side).is_none())
+            .then_some(read)
+    });
+    unmoved.collect()
 }

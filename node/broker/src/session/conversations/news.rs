@@ -1,19 +1,20 @@
 //! Reports changes of all conversations, and removals of users, to a gateway. The reports cover all users, so a gateway
 //! needs only one connection for them.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::timeout;
 use wiber_protocol::{
+    calls::Changes,
     conversation::MAX_AT_ONCE,
     people::{NewsPage, NewsPosition, REMOVALS_TOPIC},
 };
 
-use super::removals;
+use super::{removals, summaries::summaries};
 use crate::{
     read::fetch::FetchError,
     replica::Replica,
-    session::{ReadError, Session},
+    session::{AccessError, ReadError, Session},
 };
 
 /// How long a request waits for changes before it returns an empty page. The client's next request then checks again
@@ -24,6 +25,42 @@ impl Session {
     /// Returns the changes to conversations since the position `after`, and waits briefly if there are none. If `after`
     /// is `None`, returns only the current position.
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
+        let changes = self.changes(after).await?;
+        self.refuse_old_gateway()?;
+        Ok(NewsPage {
+            news: changes.news.into_iter().map(|(news, _)| news).collect(),
+            lost: changes.lost,
+            removals: changes.removals,
+            next: changes.next,
+        })
+    }
+
+    /// Like [`Self::news`], and also describes the changed conversations.
+    pub(crate) async fn changes_with_rows(&self, after: Option<NewsPosition>) -> Result<Changes, ReadError> {
+        let mut changes = self.changes(after).await?;
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
+        let names: BTreeSet<_> = changes.news.iter().map(|(news, _)| &*news.channel).collect();
+        let topics: Vec<_> = {
+            let state = replica.state.read();
+            changes.queues.retain(|topic| state.is_queue(topic));
+            if changes.lost || after.is_none() {
+                changes.queues = state.queue_names();
+            }
+            names
+                .into_iter()
+                .filter(|topic| !state.is_queue(topic))
+                .map(Into::into)
+                .collect()
+        };
+        match summaries(&replica, &topics, &mut 0).await {
+            Ok(rows) => changes.rows = rows,
+            // One unreadable message must not stop the news of all users, and their removals.
+            Err(error) => tracing::warn!("users get news without the rows of their lists: {error}"),
+        }
+        Ok(changes)
+    }
+
+    async fn changes(&self, after: Option<NewsPosition>) -> Result<Changes, ReadError> {
         self.rights.check_follow(">")?;
         let Some(after) = after else {
             let replica = self.strong_replica().await?;
@@ -32,15 +69,16 @@ impl Session {
                 log_index: replica.applied_index(),
                 removals,
             };
-            return Ok(NewsPage {
+            return Ok(Changes {
                 next,
-                ..NewsPage::default()
+                ..Changes::default()
             });
         };
         let replica = self.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
         let found = page(&replica, after).await?;
-        let is_empty = found.news.is_empty() && found.removals.is_empty() && !found.lost;
+        let is_empty =
+            found.news.is_empty() && found.removals.is_empty() && found.queues.is_empty() && !found.lost;
         if is_empty && timeout(MAX_NEWS_WAIT, changes.changed()).await.is_ok() {
             return Ok(page(&replica, after).await?);
         }
@@ -48,7 +86,7 @@ impl Session {
     }
 }
 
-async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
+async fn page(replica: &Replica, after: NewsPosition) -> Result<Changes, FetchError> {
     // End the page at the last entry that was announced to watchers. The state may have applied later entries, but
     // their conversation changes are not recorded yet, so the page would skip them. If nothing was announced yet, use
     // the state's index.

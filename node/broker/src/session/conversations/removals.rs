@@ -54,6 +54,12 @@ pub(super) async fn load(replica: &Replica, key: String) -> Result<(Removal, Opt
 impl Session {
     /// Returns the last removal of each of these users, with a strong read.
     pub async fn removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
+        let removals = self.last_removals(people).await?;
+        self.refuse_old_gateway()?;
+        Ok(removals)
+    }
+
+    pub(crate) async fn last_removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
         self.rights.check_follow(">")?;
         let (replica, mut removals) = (self.strong_replica().await?, Vec::new());
         for person in people {
@@ -75,12 +81,10 @@ impl Session {
     }
 
     async fn store_removal(&self, person: &str) -> Result<Removal, NotStored> {
-        self.rights
-            .check_cluster(ClusterRight::Operate)
-            .map_err(ReadError::from)?;
+        self.rights.check_cluster(ClusterRight::Operate)?;
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            let replica = self.strong_replica().await.map_err(ReadError::from)?;
-            let (mut removal, replaces) = load(&replica, key_of(person)).await.map_err(ReadError::from)?;
+            let replica = self.strong_replica().await?;
+            let (mut removal, replaces) = load(&replica, key_of(person)).await?;
             removal.at_ms = (self.now_us() / 1_000).max(removal.at_ms + 1);
             let write = KeyWrite {
                 key: removal.key.clone(),

@@ -144,30 +144,25 @@ fn several_pages_of_topics_are_one_list() {
 }
 
 #[test]
-fn direct_messages_are_sent_listed_and_read_also_without_room_for_markers() {
-    for (limits, unread) in [("", [0, 1, 0]), ("limits: { max_topics: 1 }\n", [1, 1, 1])] {
-        let cluster = Cluster::start_with(1, limits);
-        let unread_of = |person| {
+fn direct_messages_are_sent_listed_and_read_also_at_the_limit_of_topics() {
+    let cluster = Cluster::start_with(1, "limits: { max_topics: 1 }\n");
+    let unread = || {
+        ["bob", "a:>"].map(|person| {
             let list: Value = serde_json::from_str(&cluster.ok(&format!("dm list {person} --json"))).unwrap();
             list["conversations"][0]["unread"].clone()
-        };
-        for state in ["published", "duplicate"] {
-            assert_eq!(
-                cluster.ok("dm send bob a:> hi --id m"),
-                format!("{state} in dm:a%3A%3E:bob at offset 1\n")
-            );
-        }
-        assert!(cluster.ok("dm read a:> bob --local").ends_with(" bob: hi\n"));
-        assert_eq!([unread_of("bob"), unread_of("a:>")], unread[..2]);
-        cluster.expect_refusal(
-            "dm read a:> bob",
-            unread[2],
-            if limits.is_empty() {
-                ""
-            } else {
-                "as read: read markers need a topic"
-            },
+        })
+    };
+    for state in ["published", "duplicate"] {
+        assert_eq!(
+            cluster.ok("dm send bob a:> hi --id m"),
+            format!("{state} in dm:a%3A%3E:bob at offset 1\n")
         );
-        assert_eq!(unread_of("a:>"), unread[2]);
     }
+    assert!(cluster.ok("dm read a:> bob --local").ends_with(" bob: hi\n"));
+    cluster.ok("dm send a:> bob late --seen 0");
+    cluster.ok("dm send a:> bob like --seen 0 --quiet");
+    cluster.expect_refusal("dm send a:> bob early --seen 4", 1, "`seen` is past the end");
+    assert_eq!(unread(), [1, 1]);
+    cluster.ok("dm read a:> bob");
+    assert_eq!(unread(), [1, 0]);
 }

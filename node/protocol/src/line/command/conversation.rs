@@ -22,8 +22,6 @@ const USAGE_CONVERSATIONS: LineError = LineError::Usage(
 const USAGE_MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>, with up to 256 such triples");
 const BAD_BEFORE_OPTION: LineError =
     LineError::Usage("--before <offset> goes with --last, and not with keys");
-const NOT_A_PARTICIPANT: LineError =
-    LineError::Usage("the topic is not a conversation dm:<a>:<b> of this person");
 const BAD_AFTER: LineError = LineError::Usage("after takes the next_after of the previous page");
 
 /// A request for one page of a person's conversations.
@@ -73,7 +71,7 @@ impl ConversationQuery {
 
 fn check_participant(topic: &str, person: &str) -> Result<(), LineError> {
     check_topic(topic)?;
-    ensure(side_of(topic, person).is_some(), NOT_A_PARTICIPANT)
+    ensure(side_of(topic, person).is_some(), LineError::NOT_A_PARTICIPANT)
 }
 
 /// A command about conversations.

@@ -139,7 +139,8 @@ impl State {
                 .get(&record.topic)
                 .is_some_and(|topic| topic.needs_row(record, false)),
         );
-        Ok(self.append_restored_record(record, |topic| topic.add(&row, arrival)))
+        let format = self.format;
+        Ok(self.append_restored_record(record, |topic| topic.add_in_format(&row, arrival, format)))
     }
 
     /// Appends `record` to its topic at the next offset. The callback `add` must add the record to the topic, and

@@ -5,19 +5,18 @@
 
 use std::{fmt, sync::Arc};
 
-use wiber_client::tails::TopicEnd;
-use wiber_protocol::gateway::Deletions;
+use crate::{codec::Compact, wire};
 
 /// Tells a topic apart from other topics of the same name, whether deleted or in another cluster. Offsets of different
 /// epochs cannot be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Epoch {
+pub struct Epoch {
     pub cluster: Arc<str>,
     pub origin: Origin,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// The index of the log entry where the topic's offsets began.
     Created(u64),
     Absent(Absence),
@@ -25,14 +24,14 @@ pub(super) enum Origin {
 
 /// A moment at which a channel had no topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Absence {
+pub struct Absence {
     pub log_index: u64,
     /// The cluster time in Unix milliseconds.
-    at_ms: i64,
+    pub at_ms: i64,
 }
 
 impl Epoch {
-    pub(super) fn created_index(&self) -> Option<u64> {
+    pub fn created_index(&self) -> Option<u64> {
         match self.origin {
             Origin::Created(index) => Some(index),
             Origin::Absent(_) => None,
@@ -51,7 +50,7 @@ impl fmt::Display for Epoch {
 
 impl Absence {
     /// Parses the epoch of a channel without a topic. Returns its cluster, too.
-    pub(super) fn parse(epoch: &str) -> Option<(&str, Self)> {
+    pub fn parse(epoch: &str) -> Option<(&str, Self)> {
         let (cluster, rest) = epoch.split_once('_')?;
         let (log_index, at_ms) = rest.split_once('_')?;
         Some((
@@ -67,7 +66,7 @@ impl Absence {
     ///
     /// An earlier topic would have been deleted in between. So the answer is true only if the cluster knows of no
     /// deletion, and cannot have forgotten one.
-    pub(super) fn is_ended_by(self, topic: &Deletions, existed_ms: i64, now_ms: i64) -> bool {
+    pub fn is_ended_by(self, topic: &Deletions, existed_ms: i64, now_ms: i64) -> bool {
         // In log format 1, every topic has the index 0.
         topic
             .created
@@ -80,41 +79,24 @@ impl Absence {
     }
 }
 
-/// The offsets that a topic stores.
-#[derive(Clone, Debug)]
-pub(super) struct StoredOffsets {
-    pub epoch: Epoch,
-    pub log_start_offset: u64,
-    pub high_watermark: u64,
-    /// The cluster time of this answer, in Unix milliseconds.
-    pub at_ms: i64,
+/// What the cluster remembers of the deleted topics of one name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deletions {
+    /// The index of the log entry that created the topic. `None` for an unknown topic.
+    pub created: Option<u64>,
+    /// How often a topic of this name was deleted since the cluster last forgot the name.
+    pub count: u64,
+    /// How long the cluster normally remembers the name of a deleted topic.
+    pub remembered_ms: u64,
+    /// Set if so many topics were deleted that names may have been forgotten early. All deletions of the last
+    /// `complete_ms` milliseconds are remembered.
+    pub complete_ms: Option<u64>,
 }
 
-impl From<&TopicEnd> for StoredOffsets {
-    fn from(end: &TopicEnd) -> Self {
-        let (log_index, at_ms) = (end.origin.applied_index, end.origin.now_us / 1_000);
-        Self {
-            at_ms,
-            epoch: Epoch {
-                cluster: end.cluster.clone(),
-                origin: end
-                    .origin
-                    .created_index
-                    .map_or(Origin::Absent(Absence { log_index, at_ms }), Origin::Created),
-            },
-            log_start_offset: end.log_start_offset,
-            high_watermark: end.next_offset.saturating_sub(1),
-        }
-    }
-}
-
-impl StoredOffsets {
-    /// Returns whether a client that has all records up to `offset` can resume without missing a record. At offset 0
-    /// the client has no records, so any epoch is accepted.
-    pub(super) fn can_resume_from(&self, offset: u64, epoch: &str) -> bool {
-        (offset == 0 || epoch == self.epoch.to_string())
-            && (self.log_start_offset.saturating_sub(1)..=self.high_watermark).contains(&offset)
-    }
+wire! { Compact:
+    struct Epoch { cluster, origin }
+    enum Origin { 0 => Created(index), 1 => Absent(absence) }
+    struct Absence { log_index, at_ms }
 }
 
 #[cfg(test)]
@@ -140,25 +122,5 @@ mod tests {
         assert!(!check(Some(5), 0, None, 1_001) && !check(None, 0, None, 1_001));
         assert!(!check(Some(6), 1, None, 1_001));
         assert!(!check(Some(6), 0, None, 1_100) && !check(Some(6), 0, Some(1_000), 1_001));
-    }
-
-    #[test]
-    fn a_position_holds_only_in_its_epoch_and_without_a_deletion_behind_it() {
-        let extent = |log_start_offset| StoredOffsets {
-            epoch: Epoch {
-                cluster: "c".into(),
-                origin: Origin::Created(7),
-            },
-            log_start_offset,
-            high_watermark: 9,
-            at_ms: 0,
-        };
-        assert_eq!(
-            [0, 3, 4, 9, 10].map(|offset| extent(5).can_resume_from(offset, "c-7")),
-            [false, false, true, true, false]
-        );
-        for epoch in ["", "c", "c-3", "d-7"] {
-            assert!(extent(1).can_resume_from(0, epoch) && !extent(1).can_resume_from(1, epoch));
-        }
     }
 }

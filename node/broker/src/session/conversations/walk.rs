@@ -1,0 +1,96 @@
+//! Goes through a person's conversations, newest first, without holding the state's lock for long.
+
+use std::{sync::Arc, vec};
+
+use wiber_protocol::{
+    calls::Listable,
+    conversation::{MAX_CONVERSATIONS, side_of},
+    line::ConversationQuery,
+};
+
+use crate::{platform::pauses::yield_if_slice_used, replica::Replica, session::Session};
+
+/// How many conversations are taken from the index at once. Visiting them costs about as much as reading `STEP_COST`
+/// records.
+const STEP: usize = 256;
+const STEP_COST: u64 = 64;
+
+/// The log index by which a conversation is sorted, and its topic.
+type Place = (u64, Arc<str>);
+
+/// Yields the conversations that the session's login may read. With `listable`, only those that a user may list.
+pub(crate) struct Walk<'a> {
+    session: &'a Session,
+    replica: &'a Replica,
+    person: &'a str,
+    listable: Option<&'a Listable>,
+    only_unread: bool,
+    step: vec::IntoIter<Place>,
+    after: Option<Place>,
+    visited: u64,
+}
+
+impl<'a> Walk<'a> {
+    pub(crate) fn new(
+        session: &'a Session,
+        replica: &'a Replica,
+        person: &'a str,
+        listable: Option<&'a Listable>,
+        only_unread: bool,
+    ) -> Self {
+        Self {
+            session,
+            replica,
+            person,
+            listable,
+            only_unread,
+            step: vec::IntoIter::default(),
+            after: None,
+            visited: 0,
+        }
+    }
+
+    pub(crate) fn cost(&self) -> u64 {
+        self.visited * STEP_COST / STEP as u64
+    }
+
+    pub(crate) async fn next(&mut self) -> Option<Place> {
+        loop {
+            if self.step.as_slice().is_empty() {
+                yield_if_slice_used().await;
+                let state = self.replica.state.read();
+                let later = (state.topics.conversation_index()).candidates(
+                    self.person,
+                    self.after.clone(),
+                    self.only_unread,
+                );
+                let step: Vec<_> = later.take(STEP).map(|(at, topic)| (at, topic.clone())).collect();
+                (self.after, self.step) = (Some(step.last()?.clone()), step.into_iter());
+            }
+            let (at, topic) = self.step.next()?;
+            self.visited += 1;
+            if side_of(&topic, self.person).is_some()
+                && self.session.check_reader(&topic).is_ok()
+                && (self.listable)
+                    .is_none_or(|all| all.contains(&topic) && !self.replica.state.read().is_queue(&topic))
+            {
+                return Some((at, topic));
+            }
+        }
+    }
+
+    /// Returns the topics of one page, and its `next_after`.
+    pub(crate) async fn page(&mut self, query: &ConversationQuery) -> (Vec<Arc<str>>, Option<String>) {
+        self.after = query.place().map(|(at, topic)| (at, topic.into()));
+        let (mut topics, mut last_index) = (Vec::<Arc<str>>::new(), 0);
+        while let Some((at, topic)) = self.next().await {
+            if topics.len() as u64 == query.limit.clamp(1, MAX_CONVERSATIONS) {
+                let next_after = topics.last().map(|last| format!("{last_index}-{last}"));
+                return (topics, next_after);
+            }
+            topics.push(topic);
+            last_index = at;
+        }
+        (topics, None)
+    }
+}

@@ -1,0 +1,77 @@
+//! After the switch to log format 7, the leader moves the read markers from their hidden topic into the participants'
+//! rows. `apply` cannot do that alone, because a marker's value is only in the log.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use wiber_protocol::{chat_op::PARTICIPANTS_FORMAT, conversation::MARKERS_TOPIC};
+use wiber_state::{Query, Start, Topic, mutant};
+
+use crate::{
+    read::{
+        fetch::{FetchError, PAGE_BYTES},
+        old_markers::OldMarker,
+    },
+    replica::{Replica, leader::Leader},
+    timings::COMMIT_TIMEOUT,
+    write::{PublishResult, Stamper, Submission},
+};
+
+const PERIOD: Duration = Duration::from_secs(1);
+const MARKERS_PER_ENTRY: u64 = 512;
+
+/// Returns when all markers have moved.
+pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
+    loop {
+        replica.await_period(PERIOD).await;
+        while replica.log_format.current() >= PARTICIPANTS_FORMAT {
+            if replica
+                .state
+                .read()
+                .topics
+                .get(MARKERS_TOPIC)
+                .map_or(0, Topic::records)
+                == 0
+            {
+                return;
+            }
+            match move_some(&replica, &stamper).await {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => {
+                    tracing::warn!(target: "storage", "cannot convert the read markers, next attempt in a second: {error}");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether this node has moved some markers.
+async fn move_some(replica: &Replica, stamper: &Stamper) -> Result<bool, FetchError> {
+    let Leader::Own { term } = replica.leader() else {
+        return Ok(false);
+    };
+    let query = Query {
+        limit: if mutant::has_tiny_steps() {
+            1
+        } else {
+            MARKERS_PER_ENTRY
+        },
+        ..Query::new(MARKERS_TOPIC, Start::AtLeast(1))
+    };
+    let (page, _) = replica.query(&query, PAGE_BYTES).await?;
+    let markers = page.iter().filter_map(OldMarker::parse);
+    let records: Vec<_> = markers
+        .map(|(topic, marker)| stamper.chat_op(topic, marker.adoption()))
+        .collect();
+    if records.is_empty() {
+        return Ok(false);
+    }
+    let (submission, result) = Submission::new(term, records);
+    replica.publisher.submit_as_leader(submission).await;
+    Ok(matches!(
+        timeout(COMMIT_TIMEOUT, result).await,
+        Ok(Ok(PublishResult::Committed(_)))
+    ))
+}

@@ -1,0 +1,35 @@
+//! Notices the gateways of 0.4.0 that serve users. They do not know the participants of log format 7, so they prevent
+//! the switch, and admit nobody after it.
+//!
+//! Such a gateway does not name its version. But it relays a frame of presence to every node each second, and only its
+//! frames begin with [`FRAME_START`].
+
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const FRAME_START: &str = r#"{"gateway":"#;
+/// A gateway counts as stopped after this long without a frame.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// When the last frame came from each address and login.
+#[derive(Default)]
+pub(crate) struct OldGateways(Mutex<BTreeMap<(IpAddr, Option<String>), Instant>>);
+
+impl OldGateways {
+    pub(crate) fn note_relayed(&self, address: IpAddr, user: Option<&str>, text: &str) {
+        if text.starts_with(FRAME_START) {
+            let mut heard = self.0.lock();
+            heard.retain(|_, at| at.elapsed() < SILENCE);
+            heard.insert((address, user.map(str::to_owned)), Instant::now());
+        }
+    }
+
+    /// Returns the address of a running gateway whose address and login pass `is_wanted`.
+    pub(crate) fn find(&self, is_wanted: impl Fn(IpAddr, Option<&str>) -> bool) -> Option<IpAddr> {
+        (self.0.lock().iter())
+            .find(|((address, user), at)| at.elapsed() < SILENCE && is_wanted(*address, user.as_deref()))
+            .map(|((address, _), _)| *address)
+    }
+}

@@ -1,0 +1,234 @@
+//! Makes [the calls of people who talk](wiber_protocol::calls), for the gateway and for direct messages. They go to the
+//! leader if the client reaches it, and otherwise to any node. Every call is safe to repeat.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use tokio::time::{Instant, sleep_until, timeout_at};
+use wiber_protocol::{
+    calls::{Call, Changes, Declined, NewMessage, Reply},
+    people::NewsPosition,
+    record::LARGEST_BODY_BYTES,
+};
+
+use crate::{
+    Client, Inner, PublishError, Published, Refusal,
+    attempts::Outcome,
+    call_link::{CallLink, OLD_NODE},
+    dialer::ClusterId,
+    nodes::Node,
+    own_connection::judge_reply,
+    reasons::{Reason, Reasons},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    #[error(transparent)]
+    Declined(Declined),
+    /// A node's error line, which another attempt would get too.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the nodes are older than 0.5.0: upgrade them")]
+    OldNodes,
+    /// No node has served the call, and it has changed nothing.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The call may have taken effect.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+/// A reader's position in the news, and the cluster in which it holds.
+#[derive(Debug, Default)]
+pub struct NewsCursor(Option<(NewsPosition, Option<ClusterId>)>);
+
+impl Client {
+    /// Makes a call other than [`Call::Send`], and adds its cost to `cost`. `pick` takes the expected kind of reply.
+    pub async fn call<T>(
+        &self,
+        call: Call,
+        until: Instant,
+        cost: &mut u64,
+        pick: fn(Reply) -> Option<T>,
+    ) -> Result<T, CallError> {
+        let (reply, _) = self.inner.call_for_reply(call, until, cost).await?;
+        pick(reply).ok_or_else(wrong_reply)
+    }
+
+    /// Stores a person's message, and adds the call's cost to `cost`.
+    pub async fn send_as_person(
+        &self,
+        message: NewMessage,
+        until: Instant,
+        cost: &mut u64,
+    ) -> Result<Result<Published, PublishError>, CallError> {
+        if message.body.len() > LARGEST_BODY_BYTES {
+            return Ok(Err(PublishError::TooLarge {
+                max_bytes: LARGEST_BODY_BYTES as u64,
+            }));
+        }
+        let id = message.id.clone();
+        let judge = |reply, may_be_stored| match reply {
+            Reply::Line(line) => self.inner.judge_attempt(&id, None, &line, may_be_stored).map(Ok),
+            _ => Outcome::Done(Err(wrong_reply())),
+        };
+        Ok(self.inner.call(Call::Send(message), until, cost, judge).await?.0)
+    }
+
+    /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it.
+    pub async fn next_changes(&self, cursor: &mut NewsCursor) -> Result<Changes, CallError> {
+        let ask = async |after| {
+            let until = Instant::now() + self.inner.options.read_timeout;
+            match self
+                .inner
+                .call_for_reply(Call::News(after), until, &mut 0)
+                .await?
+            {
+                (Reply::News(changes), cluster) => Ok((changes, cluster)),
+                _ => Err(wrong_reply()),
+            }
+        };
+        let (mut changes, mut cluster) = ask(cursor.0.as_ref().map(|(at, _)| *at)).await?;
+        if cursor.0.as_ref().is_some_and(|(_, known)| *known != cluster) {
+            (changes, cluster) = ask(None).await?;
+            (changes.lost, changes.next.removals) = (true, 0);
+        }
+        cursor.0 = Some((changes.next, cluster));
+        Ok(changes)
+    }
+}
+
+fn wrong_reply() -> CallError {
+    CallError::Unknown("the node has answered with another kind of reply".to_owned())
+}
+
+impl Inner {
+    async fn call_for_reply(
+        &self,
+        call: Call,
+        until: Instant,
+        cost: &mut u64,
+    ) -> Result<(Reply, Option<ClusterId>), CallError> {
+        let judge = |reply, _| match reply {
+            Reply::Line(line) if judge_reply(&line, |_| None::<()>).is_err() => {
+                Outcome::Done(Err(CallError::Rejected(line)))
+            }
+            Reply::Line(line) => self.judge_failure(&line),
+            reply => Outcome::Done(Ok(reply)),
+        };
+        self.call(call, until, cost, judge).await
+    }
+
+    /// Tries one node after the other until `until`. `judge` also learns whether an earlier attempt may have taken effect.
+    async fn call<T>(
+        &self,
+        call: Call,
+        until: Instant,
+        cost: &mut u64,
+        judge: impl Fn(Reply, bool) -> Outcome<Result<T, CallError>>,
+    ) -> Result<(T, Option<ClusterId>), CallError> {
+        call.check()
+            .map_err(|error| CallError::Rejected(error.to_string()))?;
+        let (call, mut backoff, mut reasons) = (Arc::new(call), self.backoff(), Reasons::default());
+        let (mut node, mut attempts) = (self.nodes.first_used_from(self.called.load(Relaxed)), 0);
+        let (mut is_open, mut has_old, mut has_new) = (false, false, false);
+        while Instant::now() < until {
+            let mut cluster = None;
+            let outcome = match self.call_node(node, &call, until, cost).await {
+                // A gateway answers `NeedsTopic` by calling again. After any other cause, the earlier attempt stays open.
+                Outcome::Done((Reply::Declined(cause), _)) if is_open && cause != Declined::NeedsTopic => {
+                    return Err(CallError::Unknown(cause.to_string()));
+                }
+                Outcome::Done((Reply::Declined(cause), _)) => return Err(CallError::Declined(cause)),
+                Outcome::Done((reply, of)) => {
+                    (cluster, has_new) = (of, true);
+                    judge(reply, is_open)
+                }
+                Outcome::NotDone { reason, hint } => Outcome::NotDone { reason, hint },
+                Outcome::Unknown { reason } => Outcome::Unknown { reason },
+            };
+            match outcome {
+                Outcome::Done(result) => return Ok((result?, cluster)),
+                Outcome::NotDone {
+                    reason: Reason::Said(text),
+                    ..
+                } if text == OLD_NODE => {
+                    has_old = true;
+                    reasons.record_no_effect(node, Reason::Said(Refusal::Unsupported.to_string()));
+                }
+                Outcome::Unknown { reason } if call.is_change() => {
+                    is_open = true;
+                    reasons.record_unknown_outcome(node, reason);
+                }
+                Outcome::NotDone { reason, .. } | Outcome::Unknown { reason } => {
+                    reasons.record_no_effect(node, reason);
+                }
+            }
+            if let Some(denial) = reasons.denial(self.nodes.count()) {
+                return Err(CallError::Rejected(denial));
+            }
+            let failed = node;
+            (node, attempts) = (self.next_node_after(failed), attempts + 1);
+            if self.nodes.first_used_from(self.called.load(Relaxed)) == failed {
+                self.called.store(node, Relaxed);
+            }
+            if attempts % self.nodes.count() == 0 {
+                if has_old && !has_new && !is_open {
+                    return Err(CallError::OldNodes);
+                }
+                sleep_until(until.min(Instant::now() + backoff.next())).await;
+            }
+        }
+        let reasons = self.format_reasons(&reasons);
+        Err(if is_open {
+            CallError::Unknown(reasons)
+        } else {
+            CallError::Unavailable(reasons)
+        })
+    }
+
+    async fn call_node(
+        &self,
+        at: usize,
+        call: &Arc<Call>,
+        until: Instant,
+        cost: &mut u64,
+    ) -> Outcome<(Reply, Option<ClusterId>)> {
+        if call.is_change()
+            && let Err(reason) = self.revoke_lost(at, until).await
+        {
+            return Outcome::NotDone { reason, hint: None };
+        }
+        let (node, attempt_end) = (self.nodes.get(at), Instant::now() + self.options.attempt_timeout);
+        let link = self.call_link(&node);
+        match timeout_at(until.min(attempt_end), link.ask(call.clone())).await {
+            Ok(Ok((answer, cluster))) => {
+                *cost += answer.cost;
+                let leader = (answer.leader)
+                    .and_then(|(host, port)| self.nodes.position_of(&host, port.try_into().ok()?));
+                if let Some(leader) = leader.filter(|at| self.call_link(&self.nodes.get(*at)).probe()) {
+                    self.called.store(leader, Relaxed);
+                    // Subscriptions get their records soonest from the leader, too.
+                    self.set_preferred_node(leader);
+                }
+                Outcome::Done((answer.reply, cluster))
+            }
+            Ok(Err(failure)) => failure.into(),
+            Err(_) => {
+                // One caller's short deadline must not break the connection for the others.
+                if attempt_end < until {
+                    self.dialer
+                        .lost
+                        .mark_lost(link.note_timeout().filter(|_| call.is_change()));
+                }
+                Outcome::Unknown {
+                    reason: Reason::no_answer_in_time(),
+                }
+            }
+        }
+    }
+
+    fn call_link<'a>(&self, node: &'a Node) -> &'a CallLink {
+        node.calls
+            .get_or_init(|| CallLink::start(&node.spec, &self.dialer, &self.runtime))
+    }
+}

@@ -1,0 +1,150 @@
+//! Serves a connection after `CALLS`: runs all its calls at once, and writes the answers that are ready together.
+
+use bytes::BytesMut;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use tokio::{
+    io::AsyncReadExt as _,
+    time::{Instant, timeout_at},
+};
+use wiber_broker::{
+    CallError, Calls, Served, Session, WriteError, budget::input::MemoryPermit,
+    platform::pauses::yield_if_slice_used,
+};
+use wiber_protocol::{
+    calls::{ACCEPTED, Answer, Reply, put_frame, take_frame},
+    codec::Reader,
+    line::{InputLimits, LineError},
+};
+
+use super::{Disconnected, FLUSH_BYTES, Responder};
+use crate::{
+    line::refusals,
+    socket::{Input, LARGE_INPUT_TIMEOUT, READ_BYTES},
+};
+
+/// The node stops reading while the running calls of a connection take this much memory. Each counts as its frame and
+/// `CALL_BYTES`.
+const MAX_RUNNING_BYTES: usize = 16 << 20;
+const CALL_BYTES: usize = 2 << 10;
+
+/// A call that has ended.
+struct Ended {
+    number: u64,
+    bytes: usize,
+    cost: u64,
+    result: Result<Served, CallError>,
+}
+
+async fn run(calls: &Calls, number: u64, mut frame: Reader, bytes: usize) -> Ended {
+    let mut cost = 0;
+    let result = match frame.get("call") {
+        Ok(call) => calls.serve(call, &mut cost).await,
+        // A later version may have more calls.
+        Err(_) => Err(WriteError::Invalid(LineError::Unknown).into()),
+    };
+    Ended {
+        number,
+        bytes,
+        cost,
+        result,
+    }
+}
+
+struct Frames<'a> {
+    session: &'a Session,
+    input: Input,
+    received: BytesMut,
+    /// The permit to receive a large frame, and the client's deadline to send all of it.
+    large: Option<(MemoryPermit, Instant)>,
+}
+
+impl Frames<'_> {
+    /// Returns the next frame, or `None` if the connection must end. Cancel safe.
+    async fn next(&mut self) -> Option<(u64, Reader)> {
+        let max_bytes = InputLimits::LARGEST.line_bytes();
+        loop {
+            let taken = take_frame(&mut self.received, max_bytes);
+            if let Some(frame) = taken
+                .inspect_err(|error| tracing::warn!("closed a connection for calls: {error}"))
+                .ok()?
+            {
+                if self.large.take().is_some() {
+                    self.received = self.received[..].into();
+                }
+                return Some(frame);
+            }
+            if self.received.len() >= READ_BYTES && self.large.is_none() {
+                let permit = self.session.input_budget().reserve_large_input(max_bytes).await?;
+                self.large = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
+            }
+            self.received.reserve(READ_BYTES);
+            let reading = self.input.read_buf(&mut self.received);
+            let read = match &self.large {
+                Some((_, until)) => timeout_at(*until, reading).await.ok()?,
+                None => reading.await,
+            };
+            read.ok().filter(|bytes| *bytes > 0)?;
+        }
+    }
+}
+
+impl Responder<'_> {
+    /// Returns when the connection has ended.
+    pub(super) async fn serve_calls(&mut self, input: Input) -> Result<(), Disconnected> {
+        self.subscriptions.clear();
+        self.out.extend_from_slice(ACCEPTED);
+        let calls = self.session.calls(self.pages.account.clone());
+        let mut frames = Frames {
+            session: self.session,
+            input,
+            received: BytesMut::new(),
+            large: None,
+        };
+        let (mut running, mut running_bytes) = (FuturesUnordered::new(), 0);
+        loop {
+            self.flush().await?;
+            yield_if_slice_used().await;
+            let mut ended = tokio::select! {
+                biased;
+                frame = frames.next(), if running_bytes < MAX_RUNNING_BYTES => {
+                    let (number, frame) = frame.ok_or(Disconnected)?;
+                    let bytes = CALL_BYTES + frame.remaining();
+                    running_bytes += bytes;
+                    running.push(run(&calls, number, frame, bytes));
+                    continue;
+                }
+                ended = running.next(), if !running.is_empty() => ended,
+            };
+            let (mut answers, leader) = (BytesMut::new(), calls.other_leader());
+            while let Some(Ended {
+                number,
+                bytes,
+                cost,
+                result,
+            }) = ended.take()
+            {
+                running_bytes -= bytes;
+                let (leader, reply) = (leader.clone(), self.reply_to_call(result));
+                put_frame(&mut answers, number, &Answer { leader, cost, reply });
+                if answers.len() < FLUSH_BYTES {
+                    ended = running.next().now_or_never().flatten();
+                }
+            }
+            self.out.extend_from_slice(&answers);
+        }
+    }
+
+    /// Uses the empty output buffer to format the lines that other commands get, too.
+    fn reply_to_call(&mut self, result: Result<Served, CallError>) -> Reply {
+        match result {
+            Ok(Served::Reply(reply)) => return reply,
+            Err(CallError::Declined(cause)) => return Reply::Declined(cause),
+            Ok(Served::Sent(named, result)) => self.answer_publishes(&named, &[], result),
+            Err(CallError::Write(error)) => self.out = refusals::write_error_line(error),
+            Err(CallError::Other(error)) => self.refuse_storing(error, "not_marked", "a user's channel"),
+        }
+        let line = String::from_utf8_lossy(self.out.trim_ascii_end()).into_owned();
+        self.out.clear();
+        Reply::Line(line)
+    }
+}
