@@ -351,12 +351,12 @@ mod switch {
         None
     }
 
-    pub(crate) const fn has_tiny_steps() -> bool {
+    pub const fn has_tiny_steps() -> bool {
         false
     }
 }
 
-pub(crate) use switch::has_tiny_steps;
+pub use switch::has_tiny_steps;
 #[cfg(any(test, feature = "mutants"))]
 pub use switch::{set_active_mutant, use_tiny_steps};
 
