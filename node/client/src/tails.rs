@@ -150,6 +150,12 @@ impl Tails {
         let trunk = found.unwrap_or_else(|| {
             let trunk = Arc::new(Trunk::open(self.client.clone(), node));
             trunks.open.push(Arc::downgrade(&trunk));
+            // Keep a new connection for a while, so that short subscriptions do not open one each.
+            let (kept, pause) = (trunk.clone(), tokio::time::sleep(self.client.options.keepalive));
+            tokio::spawn(async move {
+                pause.await;
+                drop(kept);
+            });
             trunk
         });
         let followed = Box::new(TailState::new(id, end, Box::new(tell)));

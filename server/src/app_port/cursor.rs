@@ -10,7 +10,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, Sleep, sleep_until};
-use wiber_client::SubscriptionEvent;
+use wiber_client::{SubscriptionEvent, tails::TopicEnd};
+use wiber_protocol::line::OriginLine;
 
 use super::{
     limits::{Account, WaitingRateLimit},
@@ -35,7 +36,22 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn new(following: Following) -> Box<Self> {
+    pub(super) fn new(mut following: Following) -> Box<Self> {
+        let origin = OriginLine {
+            created_index: following.epoch.created_index(),
+            // The node has applied at least this entry.
+            applied_index: match following.epoch.origin {
+                Origin::Created(index) => index,
+                Origin::Absent(absence) => absence.log_index,
+            },
+            now_us: 0,
+        };
+        following.reader.use_known_end(TopicEnd {
+            log_start_offset: following.start,
+            next_offset: following.end + 1,
+            origin,
+            cluster: following.epoch.cluster.clone(),
+        });
         Box::new(Self {
             following,
             pause: None,

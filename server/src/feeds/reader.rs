@@ -47,6 +47,8 @@ pub(crate) struct Reader {
 }
 
 enum Phase {
+    /// Starts at this offset when it is first polled. Asks for the topic's end then, unless it is known.
+    Unpolled(u64),
     /// Waits for the topic's end. The result is `None` if the cluster is replaced meanwhile.
     Opening(
         SubscribeStart,
@@ -67,7 +69,8 @@ impl Reader {
     ) -> Result<Self, LineError> {
         let (wanted, start) = ReaderSpec::new(feeds, connection, subscribe)?;
         let phase = match (wanted.sharing, start) {
-            (Sharing::Topic, SubscribeStart::New | SubscribeStart::Beginning | SubscribeStart::From(_)) => {
+            (Sharing::Topic, SubscribeStart::From(offset)) => Phase::Unpolled(offset),
+            (Sharing::Topic, SubscribeStart::New | SubscribeStart::Beginning) => {
                 opening_phase(&wanted, start, false)
             }
             _ => Phase::Alone(UnsharedReader::new(
@@ -82,6 +85,14 @@ impl Reader {
             cluster: None,
             end: None,
         })
+    }
+
+    /// Spares a new reader that starts at an offset the request for its topic's end, which needs a majority of the
+    /// nodes. The caller has just got `end` from an up-to-date node.
+    pub(crate) fn use_known_end(&mut self, end: TopicEnd) {
+        if matches!(self.phase, Phase::Unpolled(_)) {
+            self.end = Some(end);
+        }
     }
 
     /// Returns the id of the cluster that this reader's positions belong to. The id is available from the first
@@ -183,6 +194,13 @@ impl Reader {
     /// client.
     fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
         match &mut self.phase {
+            Phase::Unpolled(offset) => {
+                let start = SubscribeStart::From(*offset);
+                match self.end.take() {
+                    Some(end) => return Poll::Ready(self.open(start, end)),
+                    None => self.phase = opening_phase(&self.wanted, start, false),
+                }
+            }
             Phase::Opening(start, asking) => match (*start, ready!(asking.poll_unpin(context))) {
                 (start, Some(Ok(end))) => return Poll::Ready(self.open(start, end)),
                 (start, Some(Err(EndError::Unavailable(reason)))) => {

@@ -77,15 +77,20 @@ pub(super) struct Positions {
     pub has_postponed: bool,
     /// The commands to send.
     pub out: Vec<u8>,
+    /// Whether `out` has a `SUBSCRIBE`. Nobody waits for an `UNSUB`.
+    pub is_urgent: bool,
+    /// The topic that was added last, even if its tail has ended.
+    last_topic: Arc<str>,
 }
 
 impl Positions {
     pub(super) fn any_topic(&self) -> Arc<str> {
-        self.tails.keys().next().cloned().unwrap_or_default()
+        self.tails.keys().next().unwrap_or(&self.last_topic).clone()
     }
 
     pub(super) fn add(&mut self, topic: &Arc<str>, followed: Box<TailState>) {
         self.end_tail(topic, None);
+        self.last_topic = topic.clone();
         self.tails.insert(topic.clone(), followed);
         self.subscribe(topic);
     }
@@ -138,6 +143,7 @@ impl Positions {
             return self.end_tail(topic, None);
         }
         self.out.append(&mut lines);
+        self.is_urgent = true;
         let answers = [
             PendingCommand::Origin,
             PendingCommand::Subscribed,

@@ -21,6 +21,8 @@ use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose,
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 /// After reading this many bytes, the connection's task yields, so that the subscribers can process their records.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
+/// An `UNSUB` waits up to this long for other commands, so that they wake the node only once.
+const UNSUB_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) enum TailChange {
     Add(Arc<str>, Box<TailState>),
@@ -135,9 +137,10 @@ async fn receive_from_node(
     let (mut newer, mut watched_since) = (pin!(watch(positions.any_topic())), Instant::now());
     let mut added = pin!(changes.added.notified());
     let mut retry = pin!(sleep(Duration::ZERO));
+    let mut unsub_due = pin!(sleep(Duration::ZERO));
     let mut turn_bytes = 0;
     loop {
-        if !positions.out.is_empty() {
+        if std::mem::take(&mut positions.is_urgent) {
             wire.queue_line(&std::mem::take(&mut positions.out));
         }
         tokio::select! {
@@ -149,6 +152,10 @@ async fn receive_from_node(
             () = &mut retry, if positions.has_postponed => {
                 retry.set(sleep(client.options.backoff_max));
                 positions.subscribe_rest();
+            }
+            () = &mut unsub_due, if !positions.out.is_empty() => {
+                unsub_due.set(sleep(UNSUB_INTERVAL));
+                wire.queue_line(&std::mem::take(&mut positions.out));
             }
             line = wire.next() => {
                 let line = line?;
