@@ -126,7 +126,7 @@ pub use wiber_protocol::{
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
 #[doc(hidden)]
-pub use crate::relay::Relay;
+pub use crate::relay::{Relay, RelayEvent};
 use crate::{
     backoff::Backoff, dialer::Dialer, group::job::Waits, nodes::Nodes, outside::SystemEnvironment,
     request::Inbox,

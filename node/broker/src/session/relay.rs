@@ -12,11 +12,16 @@ use crate::rights::TopicRight;
 /// A listener that falls more than this many texts behind loses the oldest texts. With texts of the maximum length, a
 /// full backlog uses 32 MiB per node.
 const BACKLOG: usize = 1_024;
+/// While a session's own last text begins with `MUTED_PREFIX`, it gets no texts that begin with `EVENTS_PREFIX`. The
+/// marks are part of the texts, so that older nodes and gateways accept them.
+const MUTED_PREFIX: &str = r#"{"relay":"muted""#;
+const EVENTS_PREFIX: &str = r#"{"relay":"events""#;
 
 /// Receives the texts that other sessions relay.
 pub struct RelayListener {
     session: Session,
     texts: broadcast::Receiver<(usize, String)>,
+    is_muted: bool,
 }
 
 impl RelayListener {
@@ -25,7 +30,10 @@ impl RelayListener {
     pub async fn next(&mut self) -> String {
         loop {
             match self.texts.recv().await {
-                Ok((sender, text)) if sender != self.session.relay_id() => return text,
+                Ok((sender, text)) if sender == self.session.relay_id() => {
+                    self.is_muted = text.starts_with(MUTED_PREFIX);
+                }
+                Ok((_, text)) if !(self.is_muted && text.starts_with(EVENTS_PREFIX)) => return text,
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => unreachable!("the session keeps the broker, which has the sender"),
             }
@@ -42,6 +50,7 @@ impl Session {
         Ok(RelayListener {
             session: self.clone(),
             texts: relay.subscribe(),
+            is_muted: false,
         })
     }
 
