@@ -12,7 +12,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
-use wiber_client::{Client, ReadError};
+use wiber_client::{Client, ReadError, Relay, RelayEvent};
 pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
     conversation::{people_of, sorted_topic},
@@ -22,7 +22,7 @@ use wiber_protocol::{
 };
 
 pub(crate) use self::presence::SocketIdentity;
-use self::presence::{HEARTBEAT_INTERVAL, NoticeKind, Presence};
+use self::presence::{NoticeKind, Presence};
 
 /// Changes to conversations and to presence are batched for this long. So a busy gateway handles at most 50 batches of
 /// each kind per second.
@@ -100,6 +100,16 @@ struct Shared {
     outage: Mutex<Option<UserOutage>>,
     presence: Mutex<Presence>,
     presence_changed: Notify,
+    presence_caught_up: Notify,
+}
+
+/// A user's socket. A gateway gets the presence and typing of other gateways only while it has any.
+pub(crate) struct Attendance(Arc<Shared>);
+
+impl Drop for Attendance {
+    fn drop(&mut self) {
+        self.0.presence.lock().remove_socket(Instant::now());
+    }
 }
 
 /// A socket's presence in a channel. Dropping it leaves the channel.
@@ -135,6 +145,7 @@ impl People {
             follows_news: watch::Sender::new(false),
             presence: Mutex::new(Presence::new(rand::random())),
             presence_changed: Notify::new(),
+            presence_caught_up: Notify::new(),
         });
         let (mut tasks, sink): (_, Sink) = (JoinSet::new(), Arc::new(sink));
         tasks.spawn(shared.clone().follow_news(sink.clone()));
@@ -187,6 +198,19 @@ impl People {
             .unwrap_or(0)
     }
 
+    /// Counts a socket. The gateway's first sockets wait until it knows who is present at the other gateways.
+    pub(crate) async fn attend(&self) -> Attendance {
+        let caught_up = self.shared.presence_caught_up.notified();
+        if self.shared.presence.lock().add_socket(Instant::now()) {
+            self.shared.presence_changed.notify_one();
+        }
+        let attendance = Attendance(self.shared.clone());
+        if self.shared.presence.lock().is_catching_up() {
+            caught_up.await;
+        }
+        attendance
+    }
+
     pub(crate) fn join(&self, channel: &str, who: &Arc<SocketIdentity>) -> PresenceGuard {
         let number = self.shared.presence.lock().join(channel, who);
         self.shared.presence_changed.notify_one();
@@ -199,6 +223,11 @@ impl People {
     /// Returns the sockets that are in `channel`, across all gateways.
     pub(crate) fn presence(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
         self.shared.presence.lock().present_in(channel)
+    }
+
+    /// Returns the numbers of sockets and of users in `channel`, across all gateways.
+    pub(crate) fn presence_counts(&self, channel: &str) -> [usize; 2] {
+        self.shared.presence.lock().counts(channel)
     }
 
     pub(crate) fn typing(&self, channel: &str, who: &Arc<SocketIdentity>, data: &str) {
@@ -264,18 +293,11 @@ impl Shared {
 
     async fn exchange_presence(self: Arc<Self>, sink: Sink) {
         let (mut relay, mut next_round) = (self.client.relay(), Instant::now());
+        let mut timer = std::pin::pin!(sleep(Duration::ZERO));
         loop {
             let now = Instant::now();
-            if now >= next_round {
-                self.presence.lock().forget_silent(now);
-                for frame in
-                    std::iter::from_fn(|| self.presence.lock().next_frame(now)).take(FRAMES_PER_ROUND)
-                {
-                    next_round = now + BATCH_INTERVAL;
-                    if let Err(error) = relay.send(frame) {
-                        tracing::warn!("a frame of presence was not sent: {error}");
-                    }
-                }
+            if now >= next_round && self.send_presence(&mut relay, now) {
+                next_round = now + BATCH_INTERVAL;
             }
             let notices = self.presence.lock().take_notices();
             for (seat, kind) in &notices {
@@ -287,14 +309,50 @@ impl Shared {
                 });
                 tokio::task::consume_budget().await;
             }
+            // This follows the notices, so that the first users get no joins of those who were present before them.
+            if self.presence.lock().finish_catching_up(now) {
+                self.presence_caught_up.notify_waiters();
+            }
+            let due = self.presence.lock().next_due(now).max(next_round);
+            timer.as_mut().reset(due);
             tokio::select! {
-                text = relay.next() => match serde_json::from_str(&text) {
-                    Ok(frame) => self.presence.lock().receive(frame, Instant::now()),
-                    Err(error) => tracing::debug!("a relayed text is no frame of presence: {error}"),
+                (node, event) = relay.next_event() => match event {
+                    RelayEvent::Connected => self.presence.lock().announce(),
+                    RelayEvent::Disconnected => self.presence.lock().lose_node(node),
+                    RelayEvent::Text(text) => match serde_json::from_str(&text) {
+                        Ok(frame) => self.presence.lock().receive(node, frame, Instant::now()),
+                        Err(error) => tracing::debug!("a relayed text is no frame of presence: {error}"),
+                    },
                 },
                 () = self.presence_changed.notified() => {}
-                () = sleep(if now < next_round { next_round - now } else { HEARTBEAT_INTERVAL }) => {}
+                () = &mut timer => {}
             }
         }
+    }
+
+    /// Sends the beacon and the numbered frames that are due. Returns whether there was a numbered one.
+    fn send_presence(&self, relay: &mut Relay, now: Instant) -> bool {
+        let mut send = |route, frame| {
+            let result = match route {
+                Some(node) => relay.send_through(node, frame),
+                None => relay.send(frame),
+            };
+            if let Err(error) = result {
+                tracing::warn!("a frame of presence was not sent: {error}");
+            }
+        };
+        let (mut presence, mut has_sent) = (self.presence.lock(), false);
+        presence.expire(now);
+        if let Some(beacon) = presence.next_beacon(now) {
+            send(None, beacon);
+        }
+        for _ in 0..FRAMES_PER_ROUND {
+            let Some(frame) = presence.next_frame(now) else {
+                break;
+            };
+            send(presence.choose_route(now), frame);
+            has_sent = true;
+        }
+        has_sent
     }
 }

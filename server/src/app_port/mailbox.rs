@@ -1,4 +1,4 @@
-//! A socket's mailbox. Other tasks use it to send the socket answers, events of other users and close requests. Records
+//! A socket's mailbox. It holds the answers to commands, the events of other users and close requests. Records
 //! do not pass through the mailbox.
 
 use std::{sync::Arc, task::Waker};
@@ -52,13 +52,12 @@ impl Mailbox {
         }
     }
 
-    /// Queues a reply of the socket's own session. Replies need no size limit, because the next command runs only when
-    /// the mailbox is empty.
+    /// Queues a reply from the socket's own task, which must call [`Self::take`] before it sleeps. Replies need no size
+    /// limit, because no command starts while a write is blocked.
     pub(super) fn reply(&self, reply: &Reply) {
         let frame = self.codec.encode(reply);
         let (charge, mut contents) = (self.connection.charge(frame.len()), self.contents.lock());
         contents.letters.push((MailboxItem::Frame(frame), charge));
-        contents.wake();
     }
 
     /// Adds an event.

@@ -1,14 +1,14 @@
 //! The state of one socket, and its commands.
-//!
-//! The commands of a socket run one after the other, each in its own task. A request to the cluster can be shared by
-//! several clients. The separate task keeps that request running even if this client stops reading.
 
 mod calls;
 mod connecting;
 mod delivering;
 mod subscribing;
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,7 @@ use super::{
     port::Port,
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
+    socket::Wakeups,
     store::Start,
     user::User,
     wire::{
@@ -27,11 +28,14 @@ use super::{
         reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, RpcResult},
     },
 };
+use crate::people::Attendance;
 
 pub(super) struct Session {
     pub port: Arc<Port>,
     pub mailbox: Arc<Mailbox>,
-    login: OnceLock<(User, RegisteredSocket)>,
+    login: OnceLock<(User, RegisteredSocket, Attendance)>,
+    /// The channels whose cursors may have a frame.
+    woken_channels: Wakeups<Arc<str>>,
     /// Nothing is delivered to the client while this lock is held. So no message can come between a change of this
     /// state and the answer that reports the change.
     state: Mutex<State>,
@@ -42,7 +46,7 @@ struct State {
     /// `connect` command does so if the client's JWT has a valid signature.
     verified: Option<CancellationToken>,
     expires_ms: i64,
-    subscriptions: Vec<Subscription>,
+    subscriptions: HashMap<Arc<str>, Subscription>,
     /// Whether the token of any subscription has expired on this socket.
     has_expired_subscription: bool,
     sdk: Sdk,
@@ -63,7 +67,7 @@ impl Session {
         let state = State {
             verified: Some(verified),
             expires_ms: i64::MAX,
-            subscriptions: Vec::new(),
+            subscriptions: HashMap::new(),
             has_expired_subscription: false,
             sdk: Sdk::Other,
         };
@@ -71,13 +75,14 @@ impl Session {
             port,
             mailbox: mailbox.into(),
             login: OnceLock::new(),
+            woken_channels: Wakeups::default(),
             state: state.into(),
         })
     }
 
     /// Returns `None` until `connect` has succeeded.
     pub(super) fn user(&self) -> Option<&User> {
-        self.login.get().map(|(user, _)| user)
+        self.login.get().map(|(user, ..)| user)
     }
 
     /// Runs a command, and leaves its outcome in the mailbox.
@@ -86,7 +91,7 @@ impl Session {
             (_, Request::Connect(connect)) => Box::pin(self.connect(id, connect))
                 .await
                 .map_err(Refusal::for_connection),
-            (Some((user, seat)), request) => self.serve_request(user, seat, id, request).await,
+            (Some((user, seat, _)), request) => self.serve_request(user, seat, id, request).await,
             (None, _) if self.state.lock().verified.is_some() => Err(Refusal::CONNECT_OUT_OF_ORDER),
             // This command follows a `connect` that has failed. Some SDKs subscribe without waiting for the answer to
             // `connect`. Answer with an error, but keep the socket open: if it closed, these SDKs would not fetch a new

@@ -1,26 +1,33 @@
-//! Runs one user's WebSocket: executes commands one at a time, writes frames, sends pings, and closes the socket.
+//! Runs one user's WebSocket in one task: reads and runs commands, writes frames, sends pings, and closes the socket.
 //!
-//! The socket reads no input while a command runs, and produces no output while a write is blocked. So it buffers at
-//! most one incoming frame and one outgoing batch.
+//! Each *turn* reads the input, advances the commands, and writes all that is ready at once. While a write is blocked,
+//! the socket reads nothing and starts nothing. So it buffers at most one incoming frame, its unanswered [`Commands`],
+//! and one outgoing batch.
+
+mod commands;
+mod order;
+mod wakeups;
 
 use std::{
-    future::{pending, poll_fn},
-    pin::pin,
+    future::poll_fn,
+    pin::{Pin, pin},
     sync::Arc,
-    task::Poll,
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep_until};
-use tokio_util::task::AbortOnDropHandle;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use tokio::time::{Instant, Sleep, sleep_until};
+use wiber_client::Meter as _;
 
+use self::{commands::Commands, order::Scope};
+pub(super) use self::{commands::MAX_COMMANDS, wakeups::Wakeups};
 use super::{
     limits::WaitingRateLimit,
     refusal::Refusal,
     session::Session,
-    wire::{Codec, command::Request, reply::Reply},
+    wire::{Codec, reply::Reply},
 };
 use crate::ws::{Received, Socket, Violation, round_deadline};
 
@@ -30,9 +37,20 @@ pub(super) const UNAUTHENTICATED_FRAME_BYTES: usize = 64 << 10;
 /// This delay replaces the rate limits, because the socket has no user account yet.
 const UNAUTHENTICATED_INPUT_DELAY: Duration = Duration::from_millis(100);
 const UNAUTHENTICATED_FREE_INPUTS: u8 = 16;
+/// After this many frames and commands, the socket lets other tasks run.
+const INPUTS_PER_TURN: usize = 64;
 
 /// Why a socket ends. `None` if its connection is lost.
 type CloseReason = Option<Refusal>;
+
+enum Input {
+    Open,
+    /// The user sends too fast.
+    Paused(Pin<Box<Sleep>>),
+    /// The socket closes as soon as the earlier commands are answered. So a message that a page sends just before it
+    /// closes is stored.
+    Ended(CloseReason),
+}
 
 pub(super) struct UserSocket {
     socket: Socket,
@@ -40,10 +58,10 @@ pub(super) struct UserSocket {
     /// Completes when a socket without a valid token must be closed.
     eviction: Option<BoxFuture<'static, Refusal>>,
     free_inputs: u8,
-    /// The commands of the newest frame that have not been run yet.
-    commands: Bytes,
-    /// The task in progress: a command, or a pause for a user who sends too fast.
-    running: Option<AbortOnDropHandle<()>>,
+    input: Input,
+    /// The part of the newest frame that has not been decoded yet.
+    frame: Bytes,
+    commands: Commands,
     ping_at: Instant,
     /// The send time of an unanswered ping. Any input from the client resets it to `None`.
     unanswered_since: Option<Instant>,
@@ -57,15 +75,16 @@ impl UserSocket {
             session,
             eviction: Some(eviction),
             free_inputs: UNAUTHENTICATED_FREE_INPUTS,
-            commands: Bytes::new(),
-            running: None,
+            input: Input::Open,
+            frame: Bytes::new(),
+            commands: Commands::default(),
             unanswered_since: None,
         }
     }
 
     pub(super) async fn run(&mut self) {
         let Err(end) = self.run_until_closed().await;
-        self.running = None;
+        self.commands = Commands::default();
         if let Some(reason) = end {
             self.session.port.count_refusal(&reason);
             Box::pin(self.socket.close(reason.code, &reason.text)).await;
@@ -73,45 +92,101 @@ impl UserSocket {
     }
 
     async fn run_until_closed(&mut self) -> Result<std::convert::Infallible, CloseReason> {
-        let session = self.session.clone();
-        let (mut closing, mut timer) = (
-            pin!(session.port.closing.cancelled()),
-            pin!(sleep_until(self.ping_at)),
-        );
+        // Each poll locks the token, so a socket has its own.
+        let closing = self.session.port.closing.child_token();
+        let (mut closing, mut timer) = (pin!(closing.cancelled()), pin!(sleep_until(self.ping_at)));
         loop {
-            let is_idle = self.running.is_none();
+            let mut has_more_input = false;
             tokio::select! {
                 biased;
                 () = &mut closing => return Err(Some(Refusal::SHUTDOWN)),
-                reason = await_or_pend(self.eviction.as_mut()) => return Err(Some(reason)),
                 () = &mut timer => timer.as_mut().reset(self.handle_timers()?),
-                done = await_or_pend(self.running.as_mut()) => {
-                    // The panic of a command is logged, and ends only its socket.
-                    done.map_err(|_| Refusal::UNAVAILABLE.for_connection())?;
-                    self.running = None;
-                    if session.user().is_some() && self.eviction.take().is_some() {
-                        self.socket.set_max_bytes(session.port.roster.limits.max_frame_bytes());
-                    }
-                    timer.as_mut().reset(self.handle_timers()?);
-                    if let Poll::Ready(frames) = poll_fn(|context| Poll::Ready(session.poll_frames(context))).await {
-                        self.queue(frames?);
-                    }
-                }
-                () = async {}, if is_idle && !self.commands.is_empty() => self.start_next_command()?,
-                received = self.socket.receive(), if is_idle => self.handle_frame(received.ok_or(None)?)?,
-                frames = poll_fn(|context| session.poll_frames(context)) => self.queue(frames?),
+                turn = poll_fn(|context| self.poll_turn(context)) => has_more_input = turn?,
             }
             if self.socket.queued_bytes() > 0 {
-                self.socket.flush().await.ok_or(None)?;
+                self.flush().await?;
+            }
+            if std::mem::take(&mut self.commands.has_new_token) {
+                if self.session.user().is_some() && self.eviction.take().is_some() {
+                    self.socket
+                        .set_max_bytes(self.session.port.roster.limits.max_frame_bytes());
+                }
+                timer.as_mut().reset(self.handle_timers()?);
+            }
+            if has_more_input {
+                tokio::task::yield_now().await;
             }
         }
+    }
+
+    /// Completes when there are frames to write, or more input than one turn takes. Returns whether it is the latter.
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<bool, CloseReason>> {
+        if let Some(eviction) = &mut self.eviction
+            && let Poll::Ready(reason) = eviction.poll_unpin(context)
+        {
+            return Poll::Ready(Err(Some(reason)));
+        }
+        let has_more_input = (0..INPUTS_PER_TURN).all(|_| self.poll_input(context).is_ready());
+        if !self.commands.is_empty() {
+            self.session.mailbox.check_open()?;
+            self.commands.start(self.socket.connection.pause().is_none());
+            self.commands.poll(context)?;
+        }
+        self.queue(self.session.take_frames(context.waker())?);
+        match &self.input {
+            Input::Ended(reason @ Some(_)) if self.commands.is_empty() => Poll::Ready(Err(reason.clone())),
+            // A finished command has an answer to write, so the commands that wait for it get another turn.
+            _ if has_more_input || self.socket.queued_bytes() > 0 => Poll::Ready(Ok(has_more_input)),
+            Input::Ended(None) if self.commands.is_empty() => Poll::Ready(Err(None)),
+            _ => Poll::Pending,
+        }
+    }
+
+    /// Writes the queued frames. The running commands go on meanwhile, because other users can share their requests to
+    /// the cluster, and must not wait for a client that does not read.
+    async fn flush(&mut self) -> Result<(), CloseReason> {
+        let mut flushing = pin!(self.socket.flush());
+        poll_fn(|context| {
+            let flushed = flushing.as_mut().poll(context);
+            if flushed.is_pending() {
+                self.commands.poll(context)?;
+            }
+            flushed.map(|flushed| flushed.ok_or(None))
+        })
+        .await
+    }
+
+    /// Takes one frame or one command.
+    fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // The outcome of `connect` decides which limits apply to the next input.
+        if !self.commands.has_room() || self.eviction.is_some() && !self.commands.is_empty() {
+            return Poll::Pending;
+        }
+        match &mut self.input {
+            Input::Open => {}
+            Input::Paused(pause) => ready!(pause.poll_unpin(context)),
+            Input::Ended(_) => return Poll::Pending,
+        }
+        self.input = Input::Open;
+        let taken = if self.frame.is_empty() {
+            let received = ready!(pin!(self.socket.receive()).poll(context));
+            received.map(|received| self.handle_frame(received))
+        } else {
+            Some(self.take_command())
+        };
+        match taken {
+            Some(Ok(())) => {}
+            Some(Err(refusal)) => self.input = Input::Ended(Some(refusal)),
+            None => self.input = Input::Ended(None),
+        }
+        Poll::Ready(())
     }
 
     fn handle_frame(&mut self, received: Result<Received, Violation>) -> Result<(), Refusal> {
         self.unanswered_since = None;
         match received {
-            Ok(Received::Text(text)) => self.commands = text.into(),
-            Ok(Received::Binary(bytes)) => self.commands = bytes.into(),
+            Ok(Received::Text(text)) => self.frame = text.into(),
+            Ok(Received::Binary(bytes)) => self.frame = bytes.into(),
             Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
             Ok(Received::Close(code)) => return Err(Refusal::uncounted(code.into(), "")),
             Ok(Received::Other) => {}
@@ -119,43 +194,40 @@ impl UserSocket {
             Err(Violation::NotUtf8) => return Err(Refusal::NOT_UTF8),
             Err(Violation::Malformed) => return Err(Refusal::MALFORMED_FRAME),
         }
-        self.run_rate_limited(self.commands.len(), None);
+        self.charge_input(self.frame.len());
         Ok(())
     }
 
-    fn start_next_command(&mut self) -> Result<(), Refusal> {
-        self.session.mailbox.check_open()?;
-        let command = self.session.mailbox.codec.take_command(&mut self.commands)?;
-        if self.commands.is_empty() {
+    fn take_command(&mut self) -> Result<(), Refusal> {
+        let bytes_before = self.frame.len();
+        let command = self.session.mailbox.codec.take_command(&mut self.frame)?;
+        if self.frame.is_empty() {
             // Release the frame, because even an empty slice of it would keep the whole frame in memory.
-            self.commands = Bytes::new();
+            self.frame = Bytes::new();
         }
         match (command.id, command.into_request()) {
-            (0, None) => self.run_rate_limited(0, None),
-            (id @ 1.., Some(request)) => self.run_rate_limited(0, Some((id, request))),
+            (0, None) => {}
+            (id @ 1.., Some(request)) => self.commands.push(
+                Scope::of(&request),
+                bytes_before - self.frame.len(),
+                Box::pin(self.session.clone().execute(id, request)),
+            ),
             _ => return Err(Refusal::BAD_FRAME),
         }
+        self.charge_input(0);
         Ok(())
     }
 
-    /// Charges `bytes` to the user's input limit, and runs the command as soon as that limit allows it.
-    fn run_rate_limited(&mut self, bytes: usize, command: Option<(u32, Request)>) {
+    /// Charges `bytes` to the user's input limit, and pauses the input for as long as that limit demands.
+    fn charge_input(&mut self, bytes: usize) {
         let now = Instant::now();
         self.free_inputs = self.free_inputs.saturating_sub(1);
         let pause = match self.session.user() {
             Some(user) => user.account.spend(WaitingRateLimit::Input, bytes, now),
             None => (self.free_inputs == 0).then(|| now + UNAUTHENTICATED_INPUT_DELAY),
         };
-        if pause.is_some() || command.is_some() {
-            let session = self.session.clone();
-            self.running = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                if let Some(until) = pause {
-                    sleep_until(until).await;
-                }
-                if let Some((id, request)) = command {
-                    session.execute(id, request).await;
-                }
-            })));
+        if let Some(until) = pause {
+            self.input = Input::Paused(Box::pin(sleep_until(until)));
         }
     }
 
@@ -166,7 +238,8 @@ impl UserSocket {
         if now >= self.ping_at {
             // Do not close the socket for a missing pong if the delay can be harmless. The ping can be queued behind
             // records that the client is still reading. The pong can be queued behind commands that have not run yet.
-            let is_excused = self.running.is_some()
+            let is_excused = matches!(self.input, Input::Paused(_))
+                || !self.frame.is_empty()
                 || !self.commands.is_empty()
                 || self.session.mailbox.connection.resumed_at() > self.unanswered_since;
             if self.unanswered_since.is_some() && !is_excused {
@@ -193,11 +266,4 @@ impl UserSocket {
 
 fn next_ping(session: &Session) -> Instant {
     round_deadline(Instant::now() + Duration::from_secs(session.port.ping_s.into()))
-}
-
-async fn await_or_pend<F: Future>(future: Option<F>) -> F::Output {
-    match future {
-        Some(future) => future.await,
-        None => pending().await,
-    }
 }

@@ -34,7 +34,7 @@ use crate::{
     app_figures::{AppFigures, Cause},
     cluster::Cluster,
     messages::Messages,
-    people::{Admission, NotAdmitted, People, PresenceGuard, SocketIdentity},
+    people::{Admission, Attendance, NotAdmitted, People, PresenceGuard, SocketIdentity},
 };
 
 /// Maximum number of topics in the cache `plain_topics`. For a topic that does not fit, the gateway asks the cluster at
@@ -125,6 +125,11 @@ impl Store {
         self.people.is_removed(admission)
     }
 
+    /// Makes the gateway follow presence and typing for a socket.
+    pub(super) async fn attend(&self) -> Attendance {
+        self.people.attend().await
+    }
+
     /// Adds a subscriber to the channel's presence list, but only if that user has the right to see the list.
     pub(super) fn join_presence(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
         user.may(Right::Presence, channel)
@@ -159,10 +164,7 @@ impl Store {
     pub(super) async fn presence_stats(&self, user: &User, channel: &str) -> Result<[usize; 2], Refusal> {
         self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
             .await?;
-        let present = self.people.presence(channel);
-        let users = present.iter().map(|who| &who.user).collect::<HashSet<_>>().len();
-        reading::throttle_records(user, vec![size_of_val(&present[..])]).await;
-        Ok([present.len(), users])
+        Ok(self.people.presence_counts(channel))
     }
 
     pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {

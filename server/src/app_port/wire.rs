@@ -52,7 +52,9 @@ impl Codec {
                     serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON");
                 // Remove line ends, because SDKs split a frame at them. This is safe: in valid JSON, a line end can
                 // only be white space, here inside an embedded value.
-                json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
+                if json.contains(&b'\n') || json.contains(&b'\r') {
+                    json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
+                }
                 json.into()
             }
         }

@@ -1,10 +1,18 @@
 //! Tracks which sockets are in which channel, on all gateways. Does no I/O and reads no clock.
 //!
 //! A *seat* is one socket in one channel. Each gateway owns the seats of its sockets, and sends their changes in
-//! numbered frames. A frame arrives once through each node, and the receiver drops the duplicates by frame number. A
-//! gateway that misses a frame asks the sender for a *listing*: a full list of the sender's seats. The seats of a
-//! silent gateway expire.
+//! numbered frames. A gateway that misses a frame asks the sender for a *listing*: a full list of the sender's seats.
+//! The seats of a silent gateway expire.
+//!
+//! Each gateway listens to all nodes, and sends *beacons* through all of them: empty frames with the number 0. They
+//! show which nodes reach that gateway. A numbered frame goes through one node that reaches all gateways. Without such
+//! a node it goes through all, as every frame of version 0.4.0 does, and the receiver drops the duplicates.
+//!
+//! A gateway without users is *muted*. Its beacons say so, and the nodes then pass it no numbered frames. Its first user
+//! waits for the listings of the other gateways.
 
+mod channels;
+mod peer;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +26,21 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wiber_protocol::people::MAX_RELAYED_BYTES;
 
-/// An idle gateway sends an empty frame after this time.
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+use self::{
+    channels::Channels,
+    peer::{Completeness, Peer},
+};
+
+/// While several gateways have users, each sends a beacon and a numbered frame at least this often.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the beacons of a gateway that has nothing to exchange.
+const IDLE_BEACON_INTERVAL: Duration = Duration::from_secs(4);
+/// Frames avoid a node through which another gateway has not been heard for this long.
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A gateway is muted when it has had no user for this long.
+const MUTE_DELAY: Duration = Duration::from_secs(30);
+/// The first users of a muted gateway wait at most this long for the listings.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Another gateway's presence entries (seats) expire when it has been silent for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Once a frame reaches this size, no further change is added to it. The size is half of `MAX_RELAYED_BYTES`, which
@@ -34,9 +55,6 @@ const MAX_UNSENT_BYTES: usize = 8 << 20;
 /// Typing events are dropped while this many bytes of changes or notices are queued. Behind such a backlog, they would
 /// arrive too late.
 const TYPING_DROP_THRESHOLD_BYTES: usize = 1 << 20;
-/// Maximum size of the unsent notices. The same limit applies to the presence entries kept for each of the other
-/// gateways. Anything beyond it is left out, with a warning.
-const MAX_KEPT_BYTES: usize = 128 << 20;
 /// The estimated memory of one presence entry (seat) in the maps, not counting its strings.
 const SEAT_BYTES: usize = 300;
 
@@ -84,6 +102,9 @@ pub(super) enum NoticeKind {
 
 #[derive(Deserialize)]
 pub(super) struct Frame {
+    /// `muted` or `listening` in a beacon, and otherwise `events`. Nodes read it, so it must be the first key.
+    #[serde(default)]
+    relay: String,
     gateway: u64,
     number: u64,
     /// The gateways that the sender asks for their full list of who is present.
@@ -110,119 +131,13 @@ impl Change {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Completeness {
-    Complete,
-    /// A frame is missing.
-    Incomplete,
-    /// The gateway is sending its full list of who is present, and no frame has been missed since the list began.
-    Listing,
-}
-
-/// Another gateway.
-struct Peer {
-    last_frame: u64,
-    heard: Instant,
-    knowledge: Completeness,
-    /// How often this gateway has begun to send its full list of who is present.
-    listings: u64,
-    /// The gateway's seats, by seat number. A seat is one socket's presence in one channel.
-    ///
-    /// The second value is the value of `listings` when the seat was last announced with a `Join`. If it is outdated at
-    /// the end of a full list, the list did not include the seat, and the seat is removed.
-    seats: BTreeMap<u64, (Seat, u64)>,
-    bytes: usize,
-}
-
-/// Who is present in which channel, across all gateways. Also holds the join and leave notices that this gateway's
-/// sockets have yet to get.
-#[derive(Default)]
-struct Channels {
-    /// The presence entries (seats), keyed by `(channel, gateway, seat number)`.
-    seats: BTreeMap<(Arc<str>, u64, u64), Arc<SocketIdentity>>,
-    notices: Vec<(Seat, NoticeKind)>,
-    notice_bytes: usize,
-    has_warned: bool,
-}
-
-impl Channels {
-    fn add(&mut self, gateway: u64, number: u64, seat: Seat) {
-        self.seats
-            .insert((seat.channel.clone(), gateway, number), seat.who.clone());
-        self.queue_notice(seat, NoticeKind::Join);
-    }
-
-    fn update(&mut self, gateway: u64, number: u64, seat: &mut Seat, who: Arc<SocketIdentity>) {
-        self.seats
-            .insert((seat.channel.clone(), gateway, number), who.clone());
-        seat.who = who;
-    }
-
-    fn remove(&mut self, gateway: u64, number: u64, seat: Seat) {
-        self.seats.remove(&(seat.channel.clone(), gateway, number));
-        self.queue_notice(seat, NoticeKind::Leave);
-    }
-
-    fn typing(&mut self, seat: Seat, data: String) {
-        if self.notice_bytes < TYPING_DROP_THRESHOLD_BYTES {
-            self.notice_bytes += data.len();
-            self.queue_notice(seat, NoticeKind::Typing(data));
-        }
-    }
-
-    fn queue_notice(&mut self, seat: Seat, kind: NoticeKind) {
-        if self.has_room(self.notice_bytes) {
-            self.notice_bytes += seat.bytes();
-            self.notices.push((seat, kind));
-        }
-    }
-
-    fn has_room(&mut self, kept_bytes: usize) -> bool {
-        if kept_bytes >= MAX_KEPT_BYTES && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!(
-                "presence is incomplete, because one gateway has too many subscriptions; add a gateway"
-            );
-        }
-        kept_bytes < MAX_KEPT_BYTES
-    }
-}
-
-impl Peer {
-    fn apply(&mut self, gateway: u64, change: Change, channels: &mut Channels) {
-        let mut ended = Vec::new();
-        match change {
-            Change::Join(number, channel, who) => {
-                if let Some((seat, listings)) = self.seats.get_mut(&number) {
-                    self.bytes -= seat.bytes();
-                    channels.update(gateway, number, seat, who.into());
-                    self.bytes += seat.bytes();
-                    *listings = self.listings;
-                } else if channels.has_room(self.bytes) {
-                    let seat = Seat::new(&channel, who);
-                    self.bytes += seat.bytes();
-                    self.seats.insert(number, (seat.clone(), self.listings));
-                    channels.add(gateway, number, seat);
-                }
-            }
-            Change::Leave(number) => ended.extend(self.seats.remove_entry(&number)),
-            Change::Typing(channel, who, data) => channels.typing(Seat::new(&channel, who), data),
-            Change::BeginListing => {
-                (self.knowledge, self.listings) = (Completeness::Listing, self.listings + 1);
-            }
-            Change::EndListing if self.knowledge == Completeness::Listing => {
-                self.knowledge = Completeness::Complete;
-                ended.extend(
-                    self.seats
-                        .extract_if(.., |_, (_, listings)| *listings < self.listings),
-                );
-            }
-            Change::EndListing => {}
-        }
-        for (number, (seat, _)) in ended {
-            self.bytes -= seat.bytes();
-            channels.remove(gateway, number, seat);
-        }
-    }
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Interest {
+    #[default]
+    Muted,
+    /// The first users wait for the listings, at most until this time.
+    CatchingUp(Instant),
+    Listening,
 }
 
 #[derive(Default)]
@@ -231,6 +146,13 @@ pub(super) struct Presence {
     gateway: u64,
     channels: Channels,
     peers: BTreeMap<u64, Peer>,
+    interest: Interest,
+    sockets: usize,
+    last_socket_closed: Option<Instant>,
+    /// The node that the last numbered frame went through. `None` means all.
+    route: Option<usize>,
+    /// When the next beacon is due. `None` means now.
+    next_beacon: Option<Instant>,
     own: BTreeMap<u64, Seat>,
     last_seat: u64,
     last_frame: u64,
@@ -250,6 +172,58 @@ impl Presence {
             gateway,
             ..Self::default()
         }
+    }
+
+    /// Counts a user's socket. Returns whether the gateway was muted.
+    pub(super) fn add_socket(&mut self, now: Instant) -> bool {
+        self.sockets += 1;
+        let was_muted = self.interest == Interest::Muted;
+        if was_muted {
+            self.interest = Interest::CatchingUp(now + CATCH_UP_TIMEOUT);
+            self.announce();
+        }
+        was_muted
+    }
+
+    pub(super) fn remove_socket(&mut self, now: Instant) {
+        self.sockets -= 1;
+        self.last_socket_closed = Some(now);
+    }
+
+    pub(super) fn is_catching_up(&self) -> bool {
+        matches!(self.interest, Interest::CatchingUp(_))
+    }
+
+    /// Ends the wait for the listings if they have arrived or are overdue. Returns whether it did.
+    pub(super) fn finish_catching_up(&mut self, now: Instant) -> bool {
+        let is_done = matches!(self.interest, Interest::CatchingUp(until)
+            if now >= until || self.listeners().all(|peer| peer.knowledge == Completeness::Complete));
+        if is_done {
+            self.interest = Interest::Listening;
+        }
+        is_done
+    }
+
+    /// Makes a beacon and a heartbeat due.
+    pub(super) fn announce(&mut self) {
+        (self.next_beacon, self.next_beat) = (None, None);
+    }
+
+    pub(super) fn lose_node(&mut self, node: usize) {
+        for peer in self.peers.values_mut() {
+            if peer.listens_through.remove(&node).is_some() {
+                // The heartbeat shows the others whether a frame was lost with the node.
+                self.next_beat = None;
+            }
+        }
+    }
+
+    fn listeners(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(|peer| peer.is_listening())
+    }
+
+    fn is_exchanging(&self) -> bool {
+        self.interest != Interest::Muted && self.listeners().next().is_some()
     }
 
     /// Records that the socket `who` is present in `channel`. Returns the number of this presence entry (seat).
@@ -287,25 +261,24 @@ impl Presence {
     }
 
     pub(super) fn present_in(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
-        let channel = Arc::<str>::from(channel);
-        let seats = self
-            .channels
-            .seats
-            .range((channel.clone(), 0, 0)..=(channel, u64::MAX, u64::MAX));
-        seats.map(|(_, who)| who.clone()).collect()
+        self.channels.present_in(channel)
+    }
+
+    /// Returns the numbers of sockets and of users in `channel`.
+    pub(super) fn counts(&self, channel: &str) -> [usize; 2] {
+        self.channels.counts(channel)
     }
 
     pub(super) fn take_notices(&mut self) -> Vec<(Seat, NoticeKind)> {
-        self.channels.notice_bytes = 0;
-        std::mem::take(&mut self.channels.notices)
+        self.channels.take_notices()
     }
 
     /// Queues a change for the other gateways.
     ///
-    /// If no other gateway is known, or the queue is too large, drops the change and the whole queue instead. It then
+    /// If no other gateway listens, or the queue is too large, drops the change and the whole queue instead. It then
     /// skips a frame number, so that receivers notice the loss.
     fn send(&mut self, change: impl FnOnce() -> Change) {
-        if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
+        if !self.is_exchanging() || self.unsent_bytes > MAX_UNSENT_BYTES {
             (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);
             self.last_frame += 1;
         } else {
@@ -328,8 +301,64 @@ impl Presence {
         )
     }
 
-    /// Returns the JSON of the next [`Frame`], if one is due.
+    /// Returns when there is something to send, or when the wait for listings ends.
+    pub(super) fn next_due(&self, now: Instant) -> Instant {
+        let mut due = self.next_beacon.unwrap_or(now);
+        if self.is_exchanging() {
+            let is_idle = self.unsent.is_empty() && self.listed.is_none();
+            due = due.min(self.next_beat.filter(|_| is_idle).unwrap_or(now));
+        }
+        match self.interest {
+            Interest::CatchingUp(until) => due.min(until),
+            Interest::Muted | Interest::Listening => due,
+        }
+    }
+
+    /// Returns the JSON of a beacon, if one is due.
+    pub(super) fn next_beacon(&mut self, now: Instant) -> Option<String> {
+        if self.next_beacon.is_some_and(|due| now < due) {
+            return None;
+        }
+        let interval = if self.is_exchanging() {
+            HEARTBEAT_INTERVAL
+        } else {
+            IDLE_BEACON_INTERVAL
+        };
+        self.next_beacon = Some(now + interval);
+        let relay = if self.interest == Interest::Muted {
+            "muted"
+        } else {
+            "listening"
+        };
+        Some(format!(
+            r#"{{"relay":"{relay}","gateway":{},"number":0,"wants":[],"changes":[]}}"#,
+            self.gateway
+        ))
+    }
+
+    /// Returns the node for the next numbered frame, or `None` for all nodes. Keeps the node while it works, because
+    /// frames through different nodes can overtake each other.
+    pub(super) fn choose_route(&mut self, now: Instant) -> Option<usize> {
+        let known = self
+            .listeners()
+            .take(1)
+            .flat_map(|peer| peer.listens_through.keys().copied());
+        let route = self.route.into_iter().chain(known).find(|node| {
+            self.listeners().all(|peer| {
+                peer.listens_through
+                    .get(node)
+                    .is_some_and(|heard| now <= *heard + ROUTE_TIMEOUT)
+            })
+        });
+        self.route = route;
+        route
+    }
+
+    /// Returns the JSON of the next numbered [`Frame`], if one is due.
     pub(super) fn next_frame(&mut self, now: Instant) -> Option<String> {
+        if !self.is_exchanging() {
+            return None;
+        }
         let mut changes = String::new();
         while changes.len() < FRAME_BYTES
             && let Some(change) = self.next_change()
@@ -343,40 +372,45 @@ impl Presence {
         let incomplete = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.knowledge == Completeness::Incomplete);
+            .filter(|(_, peer)| peer.is_listening() && peer.knowledge == Completeness::Incomplete);
         let wants: serde_json::Value = incomplete
             .map(|(gateway, _)| *gateway)
             .take(MAX_LISTING_REQUESTS)
             .collect();
         Some(format!(
-            r#"{{"gateway":{},"number":{},"wants":{wants},"changes":[{changes}]}}"#,
+            r#"{{"relay":"events","gateway":{},"number":{},"wants":{wants},"changes":[{changes}]}}"#,
             self.gateway, self.last_frame
         ))
     }
 
-    pub(super) fn receive(&mut self, frame: Frame, now: Instant) {
+    pub(super) fn receive(&mut self, node: usize, frame: Frame, now: Instant) {
         // Ignore frames that this gateway sent itself. One can come back after a reconnect, if a node forwards it late
         // from the old connection.
         if frame.gateway == self.gateway {
             return;
         }
         let peer = self.peers.entry(frame.gateway).or_insert_with(|| {
-            self.next_beat = None;
-            Peer {
-                last_frame: 0,
-                heard: now,
-                knowledge: Completeness::Complete,
-                listings: 0,
-                seats: BTreeMap::new(),
-                bytes: 0,
-            }
+            self.next_beacon = None;
+            Peer::new(now)
         });
+        peer.heard = now;
+        if frame.relay == "muted" {
+            peer.listens_through.remove(&node);
+        } else {
+            if !peer.is_listening() {
+                (self.next_beacon, self.next_beat) = (None, None);
+            }
+            peer.listens_through.insert(node, now);
+        }
+        if self.interest == Interest::Muted || !peer.is_listening() {
+            return peer.forget_seats(frame.gateway, &mut self.channels);
+        }
         match frame.number.saturating_sub(peer.last_frame) {
             0 => return,
             1 => {}
             _ => (peer.knowledge, self.next_beat) = (Completeness::Incomplete, None),
         }
-        (peer.last_frame, peer.heard) = (frame.number, now);
+        peer.last_frame = frame.number;
         for change in frame.changes {
             peer.apply(frame.gateway, change, &mut self.channels);
         }
@@ -386,14 +420,25 @@ impl Presence {
         }
     }
 
-    pub(super) fn forget_silent(&mut self, now: Instant) {
-        for (gateway, peer) in self
-            .peers
-            .extract_if(.., |_, peer| now > peer.heard + SILENCE_TIMEOUT)
+    /// Forgets silent gateways, and mutes this one if its users have left.
+    pub(super) fn expire(&mut self, now: Instant) {
+        if self.sockets == 0
+            && self
+                .last_socket_closed
+                .take_if(|at| now >= *at + MUTE_DELAY)
+                .is_some()
         {
-            for (number, (seat, _)) in peer.seats {
-                self.channels.remove(gateway, number, seat);
-            }
+            self.interest = Interest::Muted;
+            self.announce();
         }
+        self.peers.retain(|gateway, peer| {
+            peer.listens_through
+                .retain(|_, heard| now <= *heard + SILENCE_TIMEOUT);
+            let is_silent = now > peer.heard + SILENCE_TIMEOUT;
+            if is_silent || self.interest == Interest::Muted {
+                peer.forget_seats(*gateway, &mut self.channels);
+            }
+            !is_silent
+        });
     }
 }

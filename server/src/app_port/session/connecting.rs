@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{StreamExt as _, stream};
+
 use super::{Sdk, Session, subscribing::Subscription};
 use crate::{
     app_figures::Cause,
@@ -10,6 +12,7 @@ use crate::{
         refusal::Refusal,
         rights::Right,
         roster::RegisteredSocket,
+        socket::MAX_COMMANDS,
         store::OpenedBy,
         token::{Claims, refuse_signed},
         user::User,
@@ -36,6 +39,7 @@ impl Session {
         verified.cancel();
         let user = User::new(&claims, seat.account.clone(), self.mailbox.connection.clone());
         let ttl = self.apply_token(&user, &seat, claims).await?;
+        let attendance = self.port.store.attend().await;
         let (mut opened, mut subs) = (Vec::new(), BTreeMap::new());
         for (subscription, mut subscribed) in self.open_claimed(&user, asked.subs).await? {
             // Protobuf leaves out an empty value of a map, and Go's SDK then panics.
@@ -51,7 +55,7 @@ impl Session {
             "go" => Sdk::Go,
             _ => Sdk::Other,
         };
-        let (user, _) = self.login.get_or_init(|| (user, seat));
+        let (user, ..) = self.login.get_or_init(|| (user, seat, attendance));
         let connected = Connected {
             client: user.who().client.clone(),
             version: wiber_protocol::VERSION.to_owned(),
@@ -130,8 +134,7 @@ impl Session {
             omit(&channel, &Refusal::DENIED);
         }
         channels.retain(|channel| self.state.lock().find(channel).is_none());
-        let mut opened = Vec::new();
-        for channel in channels {
+        let opening = stream::iter(channels).map(|channel| {
             let Subscribe {
                 recover,
                 offset,
@@ -145,14 +148,23 @@ impl Session {
                 offset,
                 ..Subscribe::default()
             };
-            match self.open(user, &subscribe, OpenedBy::Claim).await {
+            async move {
+                (
+                    self.open(user, &subscribe, OpenedBy::Claim).await,
+                    subscribe.channel,
+                )
+            }
+        });
+        let (mut opening, mut opened) = (opening.buffered(MAX_COMMANDS), Vec::new());
+        while let Some((result, channel)) = opening.next().await {
+            match result {
                 Ok(both) => opened.push(both),
                 // The subscriptions of the user's other devices do not fail a refresh. The next one tries again.
                 Err(refusal) if self.user().is_some() && refusal.cause == Some(Cause::Subscriptions) => {
-                    omit(&subscribe.channel, &refusal);
+                    omit(&channel, &refusal);
                 }
                 Err(refusal) if refusal.is_temporary() => return Err(refusal),
-                Err(refusal) => omit(&subscribe.channel, &refusal),
+                Err(refusal) => omit(&channel, &refusal),
             }
         }
         Ok(opened)
@@ -176,7 +188,7 @@ impl Session {
         if has_new_info {
             for present in state
                 .subscriptions
-                .iter()
+                .values()
                 .filter_map(|each| each.present.as_ref())
             {
                 present.update(&user.who());

@@ -1,7 +1,7 @@
 //! Collects the frames to send on a socket: first the items in the session's mailbox, then the records of each
-//! subscription in turn.
+//! woken subscription in turn.
 
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
@@ -16,10 +16,10 @@ use crate::app_port::{
 const BATCH_BYTES: usize = 32 << 10;
 
 impl Session {
-    /// Returns at least one frame, or why the socket must close.
-    pub(crate) fn poll_frames(&self, context: &mut Context<'_>) -> Poll<Result<Vec<Bytes>, Refusal>> {
+    /// Returns the frames that are ready, or why the socket must close. Wakes `task` when there may be more.
+    pub(crate) fn take_frames(&self, task: &Waker) -> Result<Vec<Bytes>, Refusal> {
         let (mut state, mut frames) = (self.state.lock(), Vec::new());
-        for letter in self.mailbox.take(context.waker())? {
+        for letter in self.mailbox.take(task)? {
             match (letter, self.user()) {
                 (MailboxItem::Frame(frame), _) => frames.push(frame),
                 (MailboxItem::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
@@ -27,38 +27,35 @@ impl Session {
                 }
                 (MailboxItem::End(channel, ending), Some(user)) => {
                     self.end_subscription(&mut state, user, &channel, ending);
+                    task.wake_by_ref();
                 }
                 (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
             }
         }
-        let (mut place, mut bytes) = (0, 0);
-        while let (Some(user), Some(subscription)) = (self.user(), state.subscriptions.get_mut(place)) {
-            let next = match &mut subscription.source {
-                Source::Personal | Source::Lapsed => Poll::Pending,
-                Source::Topic(cursor) => cursor.poll_frame(context, self.mailbox.codec, &user.account),
+        let Some(user) = self.user() else {
+            return Ok(frames);
+        };
+        let mut bytes = 0;
+        for (channel, waker) in self.woken_channels.take(task) {
+            let Some(Source::Topic(cursor)) = state.find(&channel).map(|found| &mut found.source) else {
+                continue;
             };
-            match next {
-                Poll::Pending => place += 1,
-                Poll::Ready(Some(frame)) => {
-                    bytes += frame.len();
-                    frames.push(frame);
-                }
-                Poll::Ready(None) => {
-                    let channel = subscription.listener.channel.clone();
+            let context = &mut Context::from_waker(&waker);
+            while let Poll::Ready(next) = cursor.poll_frame(context, self.mailbox.codec, &user.account) {
+                let Some(frame) = next else {
                     self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
+                    task.wake_by_ref();
+                    break;
+                };
+                bytes += frame.len();
+                frames.push(frame);
+                if bytes >= BATCH_BYTES {
+                    // Continue after the other woken subscriptions, so that a long recovery does not starve them.
+                    waker.wake_by_ref();
+                    return Ok(frames);
                 }
             }
-            if bytes >= BATCH_BYTES {
-                // Start the next batch with the next subscription, so that a long recovery does not starve the other
-                // subscriptions.
-                state.subscriptions.rotate_left(place + 1);
-                break;
-            }
         }
-        if frames.is_empty() {
-            Poll::Pending
-        } else {
-            Poll::Ready(Ok(frames))
-        }
+        Ok(frames)
     }
 }

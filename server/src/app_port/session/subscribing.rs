@@ -50,19 +50,13 @@ impl Subscription {
 
 impl State {
     pub(super) fn find(&mut self, channel: &str) -> Option<&mut Subscription> {
-        self.subscriptions
-            .iter_mut()
-            .find(|found| *found.listener.channel == *channel)
+        self.subscriptions.get_mut(channel)
     }
 
     /// Removes a subscription together with the rights of its token.
     pub(super) fn remove(&mut self, user: &User, channel: &str) -> Option<Subscription> {
         user.rights.write().by_token.remove(channel);
-        let place = self
-            .subscriptions
-            .iter()
-            .position(|found| *found.listener.channel == *channel)?;
-        Some(self.subscriptions.swap_remove(place))
+        self.subscriptions.remove(channel)
     }
 }
 
@@ -174,7 +168,9 @@ impl Session {
                 .store
                 .join_presence(user, &subscription.listener.channel);
         }
-        state.subscriptions.push(subscription);
+        let channel = subscription.listener.channel.clone();
+        self.woken_channels.add(channel.clone());
+        state.subscriptions.insert(channel, subscription);
     }
 
     pub(super) async fn refresh_subscription(
@@ -233,7 +229,7 @@ impl Session {
             present,
             opener,
             ..
-        } in &mut state.subscriptions
+        } in state.subscriptions.values_mut()
         {
             let may = |right| user.may(right, &listener.channel);
             let is_claimed = || user.rights.read().claimed.contains(&*listener.channel);
@@ -261,7 +257,7 @@ impl Session {
         while let Some(user) = self.user()
             && let Some(expired) = state
                 .subscriptions
-                .iter()
+                .values()
                 .find(|found| found.expires_ms <= now_ms)
         {
             if expired.is_lapsed() {
@@ -273,7 +269,7 @@ impl Session {
         }
         let next_ms = state
             .subscriptions
-            .iter()
+            .values()
             .map(|found| found.expires_ms)
             .fold(state.expires_ms, i64::min);
         Ok(next_ms.abs_diff(now_ms))

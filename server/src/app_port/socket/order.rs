@@ -1,0 +1,117 @@
+//! Decides which commands of a socket must wait for which earlier ones. All others run at the same time.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use serde::Deserialize;
+
+use crate::app_port::{
+    rights::PERSONAL_PREFIX,
+    wire::command::{Request, Rpc},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Runs alone: a connection token, which changes all rights, or a call whose effects are unknown here.
+    Exclusive,
+    /// Starts a subscription, or replaces its token.
+    Subscribe,
+    Unsubscribe,
+    Send,
+    Typing,
+    /// Moves the read marker to this offset.
+    Mark(u64),
+    History,
+    Presence,
+    List,
+    Ping,
+}
+
+/// What a command reads or changes.
+#[derive(Clone, Copy)]
+pub(super) struct Scope {
+    kind: Kind,
+    /// A collision only makes a command wait needlessly.
+    channel_hash: u64,
+    is_personal: bool,
+}
+
+/// The arguments of a call that decide its order.
+#[derive(Deserialize)]
+struct Target {
+    channel: String,
+    #[serde(default)]
+    offset: u64,
+}
+
+impl Scope {
+    fn new(kind: Kind, channel: &str) -> Self {
+        Self {
+            kind,
+            channel_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(channel),
+            is_personal: channel.starts_with(PERSONAL_PREFIX),
+        }
+    }
+
+    pub(super) fn of(request: &Request) -> Self {
+        match request {
+            Request::Connect(_) | Request::Refresh(_) => Self::new(Kind::Exclusive, ""),
+            Request::Subscribe(asked) => Self::new(Kind::Subscribe, &asked.channel),
+            Request::SubRefresh(asked) => Self::new(Kind::Subscribe, &asked.channel),
+            Request::Unsubscribe(asked) => Self::new(Kind::Unsubscribe, &asked.channel),
+            Request::Publish(asked) => Self::new(Kind::Send, &asked.channel),
+            Request::Presence(asked) | Request::PresenceStats(asked) => {
+                Self::new(Kind::Presence, &asked.channel)
+            }
+            Request::History(asked) => Self::new(Kind::History, &asked.channel),
+            Request::Rpc(call) if call.method == "conversations" => Self::new(Kind::List, ""),
+            Request::Rpc(call) => Self::of_call(call).unwrap_or_else(|| Self::new(Kind::Exclusive, "")),
+            Request::Ping => Self::new(Kind::Ping, ""),
+        }
+    }
+
+    fn of_call(call: &Rpc) -> Option<Self> {
+        // The call itself reports wrong arguments.
+        let Target { channel, offset } = serde_json::from_slice(&call.data).ok()?;
+        let kind = match call.method.as_str() {
+            "send" => Kind::Send,
+            "typing" => Kind::Typing,
+            "read" => Kind::Mark(offset),
+            "history" => Kind::History,
+            _ => return None,
+        };
+        Some(Self::new(kind, &channel))
+    }
+
+    pub(super) fn waits_for(self, earlier: Self) -> bool {
+        use Kind::{Exclusive, History, List, Mark, Send, Subscribe, Typing, Unsubscribe};
+        let is_same_channel = self.channel_hash == earlier.channel_hash;
+        match (self.kind, earlier.kind) {
+            (Exclusive, _)
+            | (_, Exclusive)
+            | (Send, Send)
+            | (List, Subscribe | Unsubscribe | Send | Mark(_))
+            // The earlier command may make room under the user's limit of subscriptions.
+            | (Subscribe, Unsubscribe) => true,
+            // The personal channel must report these changes.
+            (Send | Mark(_), Subscribe) if earlier.is_personal => true,
+            // A marker only moves forward, so only a higher offset changes the answer.
+            (Mark(offset), Mark(earlier_offset)) => is_same_channel && earlier_offset > offset,
+            // A subscription's token grants rights for every command in its channel.
+            (Subscribe | Unsubscribe, _)
+            | (_, Subscribe | Unsubscribe)
+            | (History | Mark(_) | Typing, Send)
+            | (Send | Typing, Typing)
+            | (Send, Mark(_)) => is_same_channel,
+            _ => false,
+        }
+    }
+
+    /// Returns whether the answer can have hundreds of KiB.
+    pub(super) fn is_page(self) -> bool {
+        matches!(self.kind, Kind::History | Kind::Presence | Kind::List)
+    }
+
+    pub(super) fn may_have_token(self) -> bool {
+        matches!(self.kind, Kind::Exclusive | Kind::Subscribe)
+    }
+}
