@@ -11,7 +11,10 @@ pub(super) mod reply;
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 
-use self::{command::Command, reply::Reply};
+use self::{
+    command::Command,
+    reply::{Answer, Reply},
+};
 use super::refusal::Refusal;
 
 /// A client requests this WebSocket subprotocol to use Protobuf.
@@ -48,8 +51,14 @@ impl Codec {
         match self {
             Self::Protobuf => reply.encode_length_delimited_to_vec().into(),
             Self::Json => {
-                let mut json =
-                    serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON");
+                let mut json = match &reply.answer {
+                    // The gateway has serialised a call's result itself. Serde would parse all of it again to embed it.
+                    Some(Answer::Rpc(result)) if !result.data.is_empty() => {
+                        let start = format!(r#"{{"id":{},"rpc":{{"data":"#, reply.id);
+                        [start.as_bytes(), &result.data, b"}}"].concat()
+                    }
+                    _ => serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON"),
+                };
                 // Remove line ends, because SDKs split a frame at them. This is safe: in valid JSON, a line end can
                 // only be white space, here inside an embedded value.
                 if json.contains(&b'\n') || json.contains(&b'\r') {

@@ -59,7 +59,7 @@ impl<K: Clone + Send + Sync + 'static> Wakeups<K> {
 
     /// Returns the items that were woken so far, each with the waker to poll it with. Items that the caller does not
     /// consume stay queued. The next item that is woken wakes `task`.
-    pub(crate) fn take<'a>(&'a self, task: &Waker) -> impl Iterator<Item = (K, Waker)> + use<'a, K> {
+    pub(crate) fn take(&self, task: &Waker) -> impl Iterator<Item = (K, Waker)> + use<'_, K> {
         let mut queue = self.0.lock();
         queue.task.get_or_insert_with(|| task.clone()).clone_from(task);
         (0..queue.woken.len()).map_while(|_| {
