@@ -19,15 +19,16 @@ mod view_builder;
 use std::{
     collections::BTreeSet,
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, broadcast, watch},
     time::{Instant, sleep, sleep_until},
 };
-use wiber_api::view::{ClusterView, LiveFrame, ProcessState};
+use wiber_api::view::{ClusterView, LiveFrame, NodeView, ProcessState};
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     event::{TraceBatch, TraceEvent},
@@ -35,7 +36,7 @@ use wiber_protocol::{
     status::{MemberList, NodeStatus},
 };
 
-use self::view_builder::ViewBuilder;
+use self::view_builder::{SILENCE_TICK_MS, ViewBuilder};
 use crate::trace::Archive;
 
 pub use self::observer::Observer;
@@ -43,6 +44,8 @@ pub(crate) use self::{event_texts::GatewayAction, page_feed::PageFeed, view_buil
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
 const MAX_BUFFERED_CHANGES: usize = 128;
+/// The nodes report at the same instants. A change that is not urgent waits this long, so that they share a frame.
+const GATHERING_TIME: Duration = Duration::from_millis(10);
 
 /// Returns the time of the gateway's clock, in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> i64 {
@@ -106,6 +109,11 @@ impl Cluster {
         let mut view = self.inner.builder.lock().view().clone();
         view.at_ms = self.now_ms();
         view
+    }
+
+    /// Returns the nodes of [`Self::view`], without copying the trace.
+    pub(crate) fn nodes(&self) -> Vec<NodeView> {
+        self.inner.builder.lock().view().nodes.clone()
     }
 
     /// Returns the highest log format that a node has reported.
@@ -277,8 +285,12 @@ impl Cluster {
     /// Periodically checks for nodes that have stopped sending statuses. Never returns.
     async fn watch_silence(self) {
         loop {
-            sleep(view_builder::SILENCE_TICK).await;
-            self.update(ViewBuilder::tick);
+            // Wake together with the tasks of `crate::periods`, but by the clock that a simulation can replace.
+            let passed_ms = self.now_ms().unsigned_abs() % SILENCE_TICK_MS;
+            sleep(Duration::from_millis(SILENCE_TICK_MS - passed_ms)).await;
+            if self.inner.builder.lock().tick() {
+                self.update(|_| ());
+            }
         }
     }
 
@@ -325,9 +337,12 @@ impl Cluster {
         loop {
             let due = self.inner.builder.lock().next_frame_time(Instant::now());
             tokio::select! {
-                () = self.inner.wake.notified() => {}
-                () = sleep_until(due) => self.publish(&mut self.inner.builder.lock()),
+                () = self.inner.wake.notified() => sleep(GATHERING_TIME).await,
+                () = sleep_until(due) => {}
             }
+            // The next frame covers the changes that have arrived meanwhile.
+            self.inner.wake.notified().now_or_never();
+            self.publish(&mut self.inner.builder.lock());
         }
     }
 

@@ -21,7 +21,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use wiber_net::{accept::LogInterval, vanished::ConnectionWatch};
 use wiber_telemetry::metrics::{Kind, Page};
@@ -132,7 +132,8 @@ impl Connections {
     pub(crate) async fn sweep_stalled_clients(self: Arc<Self>) {
         let mut logged = LogInterval::default();
         loop {
-            sleep(SWEEP_INTERVAL).await;
+            let is_idle = self.blocked.load(Relaxed) == 0;
+            crate::periods::await_period(SWEEP_INTERVAL * if is_idle { 2 } else { 1 }).await;
             let now = Instant::now();
             if self.blocked.load(Relaxed) > 0 && self.close_stalled(now) && logged.has_passed(now) {
                 tracing::warn!("memory for answers is short: disconnecting clients that do not read");

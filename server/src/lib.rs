@@ -56,6 +56,7 @@ mod notices;
 mod openapi;
 mod own_cluster;
 mod people;
+mod periods;
 mod program;
 mod reach;
 mod recording;

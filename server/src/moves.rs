@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::task::spawn_blocking;
 use wiber_client::Client;
 use wiber_net::admin;
 use wiber_protocol::{
@@ -22,6 +22,7 @@ use wiber_protocol::{
 
 use crate::{
     cluster::Cluster,
+    periods::await_period,
     supervisor::{Supervisor, is_this_machine},
 };
 
@@ -45,7 +46,7 @@ impl AddressTracker {
         // `announced`: the new address of each node that has moved, by node name.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
-            sleep(CHECK_INTERVAL).await;
+            await_period(CHECK_INTERVAL).await;
             let (path, before) = (self.path.clone(), content.clone());
             if let Ok(Some(changed)) = spawn_blocking(move || read_changed(&path, &before)).await {
                 (content, listed) = changed;

@@ -27,7 +27,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use tokio::{sync::watch, time::MissedTickBehavior};
+use tokio::sync::watch;
 use wiber_api::view::ProcessState;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
@@ -250,12 +250,11 @@ impl Supervisor {
     }
 
     async fn poll_locks(self) {
-        let mut ticks = tokio::time::interval(LOCK_POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut closing = self.inner.closing.subscribe();
         loop {
+            self.adopt_by_locks();
             tokio::select! {
-                _ = ticks.tick() => self.adopt_by_locks(),
+                () = crate::periods::await_period(LOCK_POLL_INTERVAL) => {}
                 _ = closing.wait_for(|closing| *closing) => return,
             }
         }

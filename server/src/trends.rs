@@ -57,7 +57,7 @@ impl Trends {
         tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
             loop {
                 let is_late = steps.tick().await.elapsed() > steps.period();
-                let nodes = cluster.view().nodes;
+                let nodes = cluster.nodes();
                 let mut statuses = nodes
                     .iter()
                     .filter(|node| node.live && !node.deposed && !is_late)

@@ -28,19 +28,19 @@ impl RecordRate {
         self.counts.push_back((now, count));
     }
 
-    /// Returns the new records per second over the last [`WINDOW`], or 0 while fewer than two counts are known.
+    /// Returns the new records per second over about the last [`WINDOW`] before the newest count. Returns 0 while fewer
+    /// than two counts are known, or if the newest count is older than the window.
     pub(super) fn per_second(&mut self, now: Instant) -> f64 {
-        let start = now.checked_sub(WINDOW).unwrap_or(now);
+        let Some(&(last_at, last)) = self.counts.back().filter(|(at, _)| now - *at <= WINDOW) else {
+            return 0.0;
+        };
+        // The counts of an idle node can arrive a little less than a window apart.
+        let start = last_at.checked_sub(WINDOW * 19 / 20).unwrap_or(last_at);
         while self.counts.get(1).is_some_and(|(at, _)| *at <= start) {
             self.counts.pop_front();
         }
-        let (Some((first_at, first)), Some((_, last))) = (self.counts.front(), self.counts.back()) else {
-            return 0.0;
-        };
-        let span = now
-            .duration_since(*first_at)
-            .min(WINDOW)
-            .max(Duration::from_millis(100));
+        let (first_at, first) = self.counts[0];
+        let span = (last_at - first_at).max(Duration::from_millis(100));
         #[expect(
             clippy::cast_precision_loss,
             reason = "a rate needs no more than a float's precision"
@@ -53,6 +53,17 @@ impl RecordRate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_rate_is_steady_between_rare_counts() {
+        let (start, mut rate) = (Instant::now(), RecordRate::default());
+        for ms in [0, 500, 700, 1_000, 1_400] {
+            rate.add_sample(start + Duration::from_millis(ms), ms / 10);
+        }
+        for ms in [1_400, 1_650, 1_850] {
+            assert!((rate.per_second(start + Duration::from_millis(ms)) - 100.0).abs() < 0.1);
+        }
+    }
 
     #[test]
     fn the_rate_is_that_of_the_last_second_and_falls_to_zero() {

@@ -30,7 +30,7 @@ use super::{
     rate::RecordRate,
 };
 
-pub(super) use self::liveness::SILENCE_TICK;
+pub(super) use self::liveness::SILENCE_TICK_MS;
 pub(crate) use self::members::Topology;
 
 /// The newest state of one node, including changes that have not been sent to the browsers yet.

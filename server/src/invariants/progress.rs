@@ -28,6 +28,9 @@ pub(super) fn check_commit_index(before: &NodeStatus, now: &NodeStatus) -> Outco
 /// Each record takes one offset, so the topics' newest offsets together must not rise by more than the number of new
 /// records. A smaller rise proves nothing, because some new records could be in deleted or unlisted topics.
 pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
+    if before.topics == now.topics {
+        return Ok(0);
+    }
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));
     for topic in &now.topics {
@@ -58,7 +61,9 @@ pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Ou
 
 /// Checks that two nodes that have applied the same entries have also assigned the same offsets.
 pub(super) fn check_same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), Violation> {
-    if (one.cluster_id, one.applied_index) != (other.cluster_id, other.applied_index) {
+    if (one.cluster_id, one.applied_index) != (other.cluster_id, other.applied_index)
+        || one.topics == other.topics
+    {
         return Ok(());
     }
     for topic in &one.topics {

@@ -2,6 +2,8 @@
 //!
 //! Only the name and the data of an event are kept. The events of nodes have no other fields.
 
+use std::io::BufRead as _;
+
 /// Maximum size of an event. The events that a node sends, such as a batch of trace events, are much smaller.
 pub(super) const MAX_EVENT_BYTES: usize = 8 << 20;
 
@@ -29,22 +31,21 @@ impl SseParser {
     /// Adds the next bytes of the stream. Returns the events that are now complete.
     pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<Vec<SseEvent>, InvalidStream> {
         let mut events = Vec::new();
-        while let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
-            self.extend_line(&bytes[..end])?;
-            bytes = &bytes[end + 1..];
-            let line = std::mem::take(&mut self.line);
-            events.extend(self.take_line(&line)?);
+        while bytes
+            .read_until(b'\n', &mut self.line)
+            .map_err(|_| InvalidStream)?
+            > 0
+        {
+            let is_complete = self.line.pop_if(|byte| *byte == b'\n').is_some();
+            if self.line.len() + self.event.data.len() > MAX_EVENT_BYTES {
+                return Err(InvalidStream);
+            }
+            if is_complete {
+                let line = std::mem::take(&mut self.line);
+                events.extend(self.take_line(&line)?);
+            }
         }
-        self.extend_line(bytes)?;
         Ok(events)
-    }
-
-    fn extend_line(&mut self, bytes: &[u8]) -> Result<(), InvalidStream> {
-        if self.line.len() + self.event.data.len() + bytes.len() > MAX_EVENT_BYTES {
-            return Err(InvalidStream);
-        }
-        self.line.extend_from_slice(bytes);
-        Ok(())
     }
 
     fn take_line(&mut self, line: &[u8]) -> Result<Option<SseEvent>, InvalidStream> {

@@ -119,7 +119,7 @@ impl Keyring {
     /// Reloads the token files every `RELOAD_INTERVAL`. Never returns.
     pub(crate) async fn follow_files(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            crate::periods::await_period(RELOAD_INTERVAL).await;
             let keyring = Arc::clone(&self);
             if let Err(error) = tokio::task::spawn_blocking(move || keyring.reload()).await {
                 tracing::debug!(%error, "reading the token files was interrupted");

@@ -12,12 +12,13 @@ use crate::cluster::pace::Urgency;
 
 /// A node's silence is counted in timer ticks of this length, not in elapsed time. If the gateway itself is suspended,
 /// the whole pause counts as one tick, so the nodes are not wrongly marked as silent.
-pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
-/// A node counts as silent after this many ticks without a status, which take at least 1.5 s. A healthy node reports at
+pub(crate) const SILENCE_TICK_MS: u64 = 500;
+/// A node counts as silent after this many ticks without a status, which take at least 2 s. A healthy node reports at
 /// least once a second.
-pub(super) const SILENT_TICKS: u32 = 7;
+pub(super) const SILENT_TICKS: u32 = 5;
 /// When a later term begins, the old leader counts as silent if its last status is at least this old. The value lies
-/// between the report interval and the election timeout. So it catches a failed leader, but not a running one.
+/// between the report interval of a leader that lacks answers and the election timeout. So it catches a failed leader,
+/// but not one that is cut off.
 const OUTDATED_LEADER_AGE: Duration = Duration::from_millis(180);
 
 /// Tracks when the gateway last received a status from a node.
@@ -79,8 +80,9 @@ impl ViewBuilder {
         }
     }
 
-    /// Counts one [`SILENCE_TICK`].
-    pub(crate) fn tick(&mut self) {
+    /// Counts one tick of [`SILENCE_TICK_MS`]. Returns whether a node has fallen silent.
+    pub(crate) fn tick(&mut self) -> bool {
+        let mut has_changed = false;
         for node in 0..self.nodes.len() {
             let TrackedNode { liveness, view, .. } = &mut self.nodes[node];
             liveness.quiet_ticks = liveness.quiet_ticks.saturating_add(1);
@@ -100,12 +102,15 @@ impl ViewBuilder {
                 let step = led_term.map(|_| TermPhase::LeaderLost);
                 self.add_step(Some(node), since_ms * 1_000, text, step);
                 self.update_cut();
+                has_changed = true;
             }
         }
+        has_changed
     }
 
     /// When a node first reports a later term, marks the leaders of earlier terms as not live. A leader that has sent a
-    /// status within `OUTDATED_LEADER_AGE` is left alone.
+    /// status within `OUTDATED_LEADER_AGE` is left alone. So is a leader whose probes still reach the reporting node,
+    /// because an idle leader that hands over has no recent status.
     pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
         let before = self.nodes[node].view.status.as_ref();
         if before.is_none_or(|before| before.term >= status.term) {
@@ -116,7 +121,11 @@ impl ViewBuilder {
                 .liveness
                 .last
                 .is_some_and(|last| now.duration_since(last) >= OUTDATED_LEADER_AGE);
+            let is_heard = status.peers.iter().any(|peer| {
+                peer.id == other.view.id && peer.connected && peer.suspicion.is_some() && !peer.is_suspected()
+            });
             if is_outdated
+                && !is_heard
                 && other
                     .view
                     .status

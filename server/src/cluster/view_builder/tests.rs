@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use wiber_api::view::MAX_CLUSTER_EVENTS;
-use wiber_protocol::event::EventKind;
+use wiber_protocol::{event::EventKind, status::PeerStatus};
 
 use super::*;
 use crate::cluster::GatewayAction;
@@ -184,4 +184,23 @@ fn a_node_whose_process_has_ended_is_not_live() {
     builder.update_status(0, status(Role::Leader, 1), 0, Instant::now());
     builder.take_due(Instant::now(), 0);
     assert!(!builder.view().nodes[0].live);
+}
+
+#[test]
+fn an_idle_leader_stays_live_in_a_later_term_unless_it_is_suspected() {
+    for (suspicion, is_live) in [(0.0, true), (20.0, false)] {
+        let (mut builder, start) = (builder(), Instant::now());
+        builder.update_status(0, status(Role::Leader, 1), 0, start);
+        builder.update_status(1, status(Role::Follower, 1), 0, start);
+        let mut candidate = status(Role::Candidate, 1);
+        candidate.term += 1;
+        candidate.peers.push(PeerStatus {
+            id: "n1".into(),
+            connected: true,
+            suspicion: Some(suspicion),
+            ..PeerStatus::default()
+        });
+        builder.update_status(1, candidate, 900, start + Duration::from_millis(900));
+        assert_eq!(builder.nodes[0].view.live, is_live);
+    }
 }
