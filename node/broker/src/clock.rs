@@ -9,6 +9,7 @@ mod false_clock;
 mod lamport;
 pub(crate) mod leader_clock;
 mod running_time;
+mod ticks;
 
 use std::{
     sync::atomic::{AtomicI64, Ordering::SeqCst},
@@ -17,7 +18,8 @@ use std::{
 
 use wiber_time::{Now, US};
 
-pub(crate) use self::running_time::{BEAT_INTERVAL, Elapsed, RunningTime, StartTime};
+pub(crate) use self::running_time::{Elapsed, RunningTime, StartTime};
+pub(crate) use self::ticks::{TICK, Ticks};
 pub use self::{
     cluster_clock::{ClusterClock, FaultError, Moment},
     false_clock::FalseClock,

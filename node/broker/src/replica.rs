@@ -25,7 +25,7 @@ use crate::{
         deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::EntryCache,
         summary::Summary, watermark::Watermarks,
     },
-    clock::{Clock, ClusterClock, RunningTime, StartTime, leader_clock::LeaderClock},
+    clock::{Clock, ClusterClock, RunningTime, StartTime, Ticks, leader_clock::LeaderClock},
     history::Histories,
     index::Index,
     observe::rates::Rates,
@@ -76,6 +76,7 @@ pub struct Replica {
     pub(crate) out_of_service: watch::Sender<OutOfService>,
     pub(crate) timings: &'static Timings,
     pub(crate) started: Instant,
+    pub(crate) ticks: Ticks,
     /// A clock that advances only while this process runs. The silence of peers is measured with this clock, so that a
     /// node that was suspended does not conclude that its peers have failed.
     pub(crate) running: RunningTime,
@@ -265,12 +266,25 @@ impl Replica {
         drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
     }
 
-    /// Sleeps until the node's uptime is the next multiple of `period`. This aligns periodic tasks, so that an idle
-    /// node wakes once for all of them.
+    /// Returns when the current `period` ends. Periodic tasks use it, so that an idle node wakes once for all of them.
+    pub(crate) fn period_end(&self, period: Duration) -> Instant {
+        self.started + self.ticks.period_end(self.started.elapsed(), period)
+    }
+
+    /// Sleeps until [`Self::period_end`].
     pub(crate) async fn await_period(&self, period: Duration) {
-        let now = Instant::now();
-        let passed = Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos());
-        tokio::time::sleep_until(now - passed + period).await;
+        tokio::time::sleep_until(self.period_end(period)).await;
+    }
+
+    /// Waits until the engine has the role of the leader. Returns false if the engine stops first.
+    pub(crate) async fn await_leading(&self) -> bool {
+        let mut leadership = self.raft.watch_leadership();
+        while !self.raft.state(|state| state.is_leader()) {
+            if leadership.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     pub fn applied_index(&self) -> u64 {

@@ -1,15 +1,20 @@
 //! `/events`: streams the node's status and its trace as server-sent events.
 //!
-//! A single task creates the status documents for all listeners. It creates at most ten a second, but reports a new
+//! A single task creates the status documents for all listeners. It creates one to ten a second ([`pace`]), but reports a new
 //! role or term at once. A slow listener gets only the newest document. A slow listener may also miss trace events, and
 //! is told how many.
 //!
 //! All nodes create their documents at the same instants of cluster time, so that a reader can compare their log
 //! positions.
 
+mod pace;
+
 use std::{
     convert::Infallible,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -25,20 +30,25 @@ use axum::{
 use futures_util::Stream;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, sleep_until, timeout_at},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_broker::Report;
 use wiber_protocol::status::Role;
 
+use self::pace::{BEAT_US, News, Pace};
 use super::{Admin, login::MonitorAccess};
 
 /// Maximum number of listeners of `/events`. At this limit, a new listener gets HTTP 503.
 pub(super) const MAX_LISTENERS: usize = 32;
-/// A change is reported at the next multiple of this interval in cluster time. A new role or term is reported at once.
-const REPORT_INTERVAL_US: i64 = 100_000;
-/// Maximum time between two status documents. The ages and percentiles in a document change even if nothing happens.
-const STATUS_REFRESH: Duration = Duration::from_secs(1);
+/// Trace events are sent at the next multiple of this interval in cluster time, or with an earlier status. Those of
+/// heartbeats and read indexes wait for other events or a status.
+const TRACE_INTERVAL_US: i64 = 50_000;
+/// Replaces [`TRACE_INTERVAL_US`] while the node is busy.
+const BUSY_TRACE_INTERVAL_US: i64 = 250_000;
+/// For this time before a beat, each flush wakes the task that creates the documents. A timer alone fires up to a
+/// millisecond late, and a busy cluster commits several entries in that time.
+const FINAL_APPROACH: Duration = Duration::from_millis(3);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The state that all listeners of `/events` share.
@@ -48,6 +58,8 @@ pub(super) struct Events {
     report: OnceLock<Report>,
     /// The newest status document, as JSON.
     status: watch::Sender<Arc<str>>,
+    /// A copy of [`Pace::is_busy`].
+    is_busy: AtomicBool,
     listeners: Arc<Semaphore>,
     new_listener: Notify,
     shutdown: CancellationToken,
@@ -59,6 +71,7 @@ impl Events {
         Self {
             report: OnceLock::new(),
             status,
+            is_busy: AtomicBool::new(false),
             listeners: Arc::new(Semaphore::new(MAX_LISTENERS)),
             new_listener: Notify::new(),
             shutdown,
@@ -67,56 +80,88 @@ impl Events {
 
     /// Creates a status document whenever one is due and there are listeners. Runs until the shutdown.
     pub(super) async fn run(&self) {
-        self.shutdown
-            .run_until_cancelled(self.new_listener.notified())
-            .await;
+        self.shutdown.run_until_cancelled(self.create_documents()).await;
+    }
+
+    async fn create_documents(&self) {
+        self.new_listener.notified().await;
         let Some(report) = self.report.get() else { return };
-        let mut changed = report.changed();
-        let mut sent_at = Instant::now();
-        let mut sent_state = report.role_and_term();
+        let mut watcher = StatusWatcher {
+            report,
+            changed: report.changed(),
+            progress: report.progress(),
+            role_and_term: report.role_and_term(),
+            pace: Pace::default(),
+        };
         loop {
-            tokio::select! {
-                () = self.shutdown.cancelled() => return,
-                () = self.await_next_status_due(report, &mut changed, sent_at, sent_state) => {}
+            while self.status.receiver_count() == 0 {
+                self.new_listener.notified().await;
             }
-            sent_at = Instant::now();
-            sent_state = report.role_and_term();
-            if self.status.receiver_count() > 0 {
+            if watcher.await_beat().await {
+                watcher.role_and_term = report.role_and_term();
                 self.status.send_replace(document(report));
             }
+            self.is_busy.store(watcher.pace.is_busy(), Relaxed);
         }
     }
 
-    /// Waits until the next status document is due.
-    async fn await_next_status_due(
-        &self,
-        report: &Report,
-        changed: &mut watch::Receiver<u64>,
-        sent_at: Instant,
-        sent_state: (Role, u64),
-    ) {
-        while self.status.receiver_count() == 0 {
-            self.new_listener.notified().await;
-        }
-        if timeout_at(sent_at + STATUS_REFRESH, changed.changed())
-            .await
-            .is_err()
-        {
-            return;
-        }
-        let until_beat_us = REPORT_INTERVAL_US - report.cluster_us().rem_euclid(REPORT_INTERVAL_US);
-        let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
-        loop {
-            // Compare the time with the deadline `beat` after every status change, instead of relying on the timer
-            // alone. The timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
-            if Instant::now() >= beat || report.role_and_term() != sent_state {
-                return;
+    /// Returns when a new trace event must be sent.
+    fn trace_deadline(&self, report: &Report) -> Instant {
+        let interval_us = if self.is_busy.load(Relaxed) {
+            BUSY_TRACE_INTERVAL_US
+        } else {
+            TRACE_INTERVAL_US
+        };
+        instant_after(interval_us - report.cluster_us().rem_euclid(interval_us))
+    }
+}
+
+fn instant_after(us: i64) -> Instant {
+    Instant::now() + Duration::from_micros(us.unsigned_abs())
+}
+
+/// Watches the node for reasons to send a status.
+struct StatusWatcher<'a> {
+    report: &'a Report,
+    changed: watch::Receiver<u64>,
+    progress: watch::Receiver<u64>,
+    /// The role and the term in the last document.
+    role_and_term: (Role, u64),
+    pace: Pace,
+}
+
+impl StatusWatcher<'_> {
+    fn next_beat(&self, news: News) -> (Instant, i64) {
+        let now_us = self.report.cluster_us();
+        let beat = self.pace.next_beat(now_us, news);
+        (instant_after(beat * BEAT_US - now_us), beat)
+    }
+
+    /// Waits for a new role or term, or for the next beat at which a status can be due. Returns whether it is due.
+    async fn await_beat(&mut self) -> bool {
+        let mut news = News::Nothing;
+        let (mut deadline, mut beat) = self.next_beat(news);
+        while Instant::now() < deadline {
+            let rest_end = deadline - FINAL_APPROACH;
+            let ignores_progress = news > News::Nothing && Instant::now() < rest_end;
+            let latest = tokio::select! {
+                biased;
+                Ok(()) = self.changed.changed() => News::Change,
+                Ok(()) = self.progress.changed(), if !ignores_progress => News::Progress,
+                () = sleep_until(rest_end), if ignores_progress => continue,
+                () = sleep_until(deadline) => break,
+            };
+            if latest == News::Change && self.report.role_and_term() != self.role_and_term {
+                // Report at the next beat too, together with the other nodes.
+                self.changed.mark_changed();
+                return true;
             }
-            tokio::select! {
-                () = sleep_until(beat) => return,
-                Ok(()) = changed.changed() => {}
+            if latest > news {
+                news = latest;
+                (deadline, beat) = self.next_beat(news).min((deadline, beat));
             }
         }
+        self.pace.decide(beat, news, *self.progress.borrow())
     }
 }
 
@@ -160,6 +205,7 @@ fn listen(
                 Err(e) => tracing::error!(target: "admin", "cannot encode the role events as JSON: {e}"),
             }
         }
+        let mut trace_due = Some(Instant::now());
         loop {
             tokio::select! {
                 () = events.shutdown.cancelled() => return,
@@ -167,10 +213,20 @@ fn listen(
                     let document = Arc::clone(&status.borrow_and_update());
                     yield Ok(status_event(&document));
                 }
-                batch = trace.next_batch() => match Event::default().event("trace").json_data(&batch) {
-                    Ok(event) => yield Ok(event),
+                () = trace.await_notable(), if trace_due.is_none() => {
+                    trace_due = Some(events.trace_deadline(&report));
+                    continue;
+                }
+                () = sleep_until(trace_due.unwrap_or_else(Instant::now)), if trace_due.is_some() => {}
+            }
+            let batch = trace.take_batch();
+            trace_due = trace.has_events().then(Instant::now);
+            if !batch.events.is_empty() {
+                // `Event::json_data` is much slower, because it searches each token for line breaks.
+                match serde_json::to_string(&batch) {
+                    Ok(text) => yield Ok(Event::default().event("trace").data(text)),
                     Err(e) => tracing::error!(target: "admin", "cannot encode the trace as JSON: {e}"),
-                },
+                }
             }
         }
     }

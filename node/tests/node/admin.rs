@@ -132,3 +132,21 @@ fn the_event_stream_starts_with_a_status_and_reports_a_publish() {
         "the publish is in the event stream"
     );
 }
+
+/// An idle node sent ten documents a second to every gateway.
+#[test]
+fn an_idle_node_reports_once_a_second_and_reports_a_publish() {
+    let cluster = Cluster::start(1);
+    let (_, lines) = get(cluster.port(0) + 100, "/events");
+    let mut statuses = lines
+        .filter_map(|line| {
+            let event: Value = serde_json::from_str(line.strip_prefix("data: ")?).expect("JSON");
+            event["uptime_ms"].as_u64().zip(event["record_count"].as_u64())
+        })
+        .take(100);
+    let mut before_ms = statuses.next().expect("a status").0;
+    let has_paused = statuses.any(|(at_ms, _)| at_ms > std::mem::replace(&mut before_ms, at_ms) + 900);
+    assert!(has_paused, "100 documents without a pause");
+    cluster.conn(0).ask("PUB t a");
+    assert!(statuses.any(|(_, records)| records == 1));
+}

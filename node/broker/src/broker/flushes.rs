@@ -45,7 +45,9 @@ impl wiber_storage::Observer for FlushObserver {
                 .trace
                 .record_entries_event(EventKind::Flush, 0, first..=index, |_| {});
         }
-        self.board.notify_changed();
+        if bytes > 0 {
+            self.board.progress.send_replace(last_index.unwrap_or(0));
+        }
     }
 
     fn disk_space_changed(&self, has_disk_space: bool) {

@@ -80,6 +80,7 @@ impl Broker {
         };
         let (board, changed) = (self.board.clone(), self.board.clone());
         let clocks = Clocks {
+            replica: self.replica.clone(),
             name: self.local.member.name.clone(),
             cluster_clock: self.local.cluster_clock.clone(),
             socket,

@@ -118,6 +118,7 @@ impl Broker {
             formation: formation.clone(),
             refused: Arc::clone(&refused),
             changes: watch::Sender::new(0),
+            progress: watch::Sender::new(0),
             started_us: clock.clock().monotonic_us(),
             lamport_start: start.lamport.now(),
             flushed_us: Arc::new(AtomicU64::new(0)),

@@ -294,6 +294,7 @@ impl Broker {
             out_of_service: watch::Sender::default(),
             timings,
             started: tokio::time::Instant::now(),
+            ticks: crate::clock::Ticks::default(),
             running: RunningTime::new(self.local.clock.monotonic_us()),
             candidacy,
             leader_heard: Mutex::default(),

@@ -209,8 +209,15 @@ impl Broker {
                 first_read = read_publish_times(&replica, &watch, &mut samples, first_read).await;
             }
             let read = Instant::now();
-            let compared = runtime::blocking(move || (watch.evaluate_round(&samples, began), watch));
-            let Ok((findings, kept)) = compared.await else {
+            let has_groups = !samples.is_empty();
+            let compare = move || (watch.evaluate_round(&samples, began), watch);
+            // Starting a thread costs far more than a round without groups.
+            let compared = if has_groups {
+                runtime::blocking(compare).await
+            } else {
+                Ok(compare())
+            };
+            let Ok((findings, kept)) = compared else {
                 return;
             };
             let is_moving = findings.is_moving;

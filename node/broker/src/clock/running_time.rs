@@ -3,18 +3,19 @@
 //! While a machine is overloaded or suspended, the process gets no processor time and receives no messages. The node
 //! must not mistake this gap for silence of the other nodes, so this clock stops during the gap.
 //!
-//! A task calls [`RunningTime::beat`] at regular intervals. If a call comes late, the clock advances by at most
-//! `MAX_ADVANCE_US`.
+//! A task calls [`RunningTime::beat`] at regular intervals. If a call comes late, the clock stops shortly after the
+//! time for which the call was planned.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// The interval at which [`RunningTime::beat`] must be called.
-pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
-/// The clock advances by at most this much between two calls of `beat`. This is more than `BEAT_INTERVAL`, because
-/// timers always fire a little late.
-const MAX_ADVANCE_US: u64 = 70_000;
+use super::ticks::TICK;
+
+/// A call of `beat` may be this late and still count as punctual, because timers always fire a little late.
+const TOLERANCE_US: u64 = 20_000;
+/// For this long after a stall, `beat` is called twice in each [`TICK`], so that less of a further stall is missed.
+const ALERT_US: u64 = 10_000_000;
 
 /// A clock that stands still while this process gets no processor time.
 #[derive(Debug, Default)]
@@ -26,6 +27,8 @@ struct LastBeat {
     at_us: u64,
     /// How long the process had been running when [`RunningTime::beat`] was last called.
     ran_us: u64,
+    /// The monotonic time until which the calls are more frequent.
+    alert_until_us: u64,
 }
 
 /// The start of a time measurement, as the readings of two clocks in microseconds.
@@ -47,8 +50,21 @@ pub(crate) struct Elapsed {
 }
 
 impl LastBeat {
+    fn interval(self) -> Duration {
+        if self.at_us < self.alert_until_us {
+            TICK / 2
+        } else {
+            TICK
+        }
+    }
+
+    /// Returns the monotonic time at which the clock stops without a further beat.
+    fn stop_us(self) -> u64 {
+        self.at_us + u64::from(self.interval().subsec_micros()) + TOLERANCE_US
+    }
+
     fn ran_us(self, now_us: u64) -> u64 {
-        self.ran_us + now_us.saturating_sub(self.at_us).min(MAX_ADVANCE_US)
+        self.ran_us + now_us.min(self.stop_us()).saturating_sub(self.at_us)
     }
 }
 
@@ -57,17 +73,24 @@ impl RunningTime {
     pub(crate) fn new(now_us: u64) -> Self {
         Self(Mutex::new(LastBeat {
             at_us: now_us,
-            ran_us: 0,
+            ..LastBeat::default()
         }))
     }
 
-    /// Records that the process is running at the monotonic time `now_us`.
-    pub(crate) fn beat(&self, now_us: u64) {
+    /// Records that the process is running at the monotonic time `now_us`. Returns the longest allowed time until
+    /// the next call.
+    pub(crate) fn beat(&self, now_us: u64) -> Duration {
         let mut beat = self.0.lock();
         *beat = LastBeat {
             at_us: now_us,
             ran_us: beat.ran_us(now_us),
+            alert_until_us: if now_us > beat.stop_us() {
+                now_us + ALERT_US
+            } else {
+                beat.alert_until_us
+            },
         };
+        beat.interval()
     }
 
     /// Returns how long the process has run until `now_us`, in microseconds.
@@ -102,8 +125,8 @@ mod tests {
     #[test]
     fn a_punctual_process_runs_all_the_time() {
         let time = RunningTime::new(7_000 * MS);
-        for beat in 1..=20 {
-            time.beat((7_000 + beat * 52) * MS);
+        for beat in 1..=10 {
+            assert_eq!(time.beat((7_000 + beat * 104) * MS), TICK);
         }
         assert_eq!(time.running_us_at(8_050 * MS), 1_050 * MS);
     }
@@ -114,9 +137,9 @@ mod tests {
         time.beat(50 * MS);
         // The process was suspended for a minute. The clock must exclude that minute whether another task reads it
         // before or after the next `beat`.
-        assert_eq!(time.running_us_at(60_000 * MS), 120 * MS);
+        assert_eq!(time.running_us_at(60_000 * MS), 170 * MS);
         time.beat(60_000 * MS);
-        assert_eq!(time.running_us_at(60_010 * MS), 130 * MS);
+        assert_eq!(time.running_us_at(60_010 * MS), 180 * MS);
     }
 
     /// The leader's heartbeats arrive every 100 ms, but this process reads none for half a second.
@@ -127,8 +150,8 @@ mod tests {
         let heard = time.mark(60 * MS);
         time.beat(560 * MS);
         let silence = time.since(heard, 570 * MS);
-        assert_eq!(silence.ran, Duration::from_millis(70));
-        assert_eq!(silence.starved, Duration::from_millis(440));
+        assert_eq!(silence.ran, Duration::from_millis(120));
+        assert_eq!(silence.starved, Duration::from_millis(390));
     }
 
     /// The clock must still advance a little. Otherwise, a follower on a permanently overloaded machine would never
@@ -139,6 +162,6 @@ mod tests {
         for beat in 1..=10 {
             time.beat(beat * 500 * MS);
         }
-        assert_eq!(time.running_us_at(5_000 * MS), 700 * MS);
+        assert_eq!(time.running_us_at(5_000 * MS), 750 * MS);
     }
 }

@@ -1,29 +1,37 @@
 //! The task that probes the other nodes' clocks, answers their probes, and updates cluster time.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use rand::Rng;
+use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
     event::EventKind,
     membership::Member,
     probe::{Probe, ProbeHead, name_crc},
 };
 use wiber_time::{
-    ClockSync, MS, Now, SECOND, SyncEvent, US, VoterSets, clock_sync::ClockIdentity, peer::Outcome,
+    ClockSync, MS, Now, SECOND, SyncEvent, VoterSets,
+    clock_sync::ClockIdentity,
+    peer::{MAX_PROBE_INTERVAL_NS, Outcome},
 };
 
 use crate::{
-    clock::ClusterClock,
+    clock::{ClusterClock, TICK},
     observe::trace::Trace,
     platform::{
         probe_socket::{ProbeSocket, ReceivedDatagram},
         runtime,
     },
+    replica::ReplicaCell,
     rpc::shared_identity::SharedIdentity,
 };
 
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
+/// An update or a probe waits for the node's next [`TICK`] if that delays it by at most this time.
+const MAX_TICK_DELAY: Duration = Duration::from_millis(3);
+/// A member's new address is probed after at most this time.
+const REVIEW_PERIOD: Duration = Duration::from_millis(500);
 
 /// The voter sets that each node belongs to: first this node's, then the other members'. During a membership change
 /// there are two sets, the old voters and the new ones.
@@ -31,6 +39,8 @@ pub(crate) type Voters = (VoterSets, Vec<(Member, VoterSets)>);
 
 /// The parts of the node that the time task uses.
 pub(crate) struct Clocks {
+    /// Supplies the node's ticks, once the node is in a cluster.
+    pub replica: ReplicaCell,
     pub name: String,
     pub cluster_clock: Arc<ClusterClock>,
     pub socket: Arc<dyn ProbeSocket>,
@@ -47,23 +57,23 @@ pub(crate) async fn run(clocks: Clocks) {
     let mut task = ClockSyncTask {
         members: Vec::new(),
         voters: None,
+        reviewed: None,
         own_crc: name_crc(&clocks.name),
-        update_due_ns: i64::MIN,
+        update_at: Instant::now(),
         injected_ns: clocks.cluster_clock.clock().injected_ns(),
         log_due_ns: clocks.cluster_clock.clock().monotonic_ns() + LOG_INTERVAL_NS,
         clocks,
     };
     loop {
-        let pause = task.update_if_due();
+        if Instant::now() >= task.update_at {
+            task.update();
+            task.update_at = task.next_update();
+        }
         let socket = task.clocks.socket.clone();
-        if let Some(received) = with_timeout(pause, socket.receive()).await {
+        if let Ok(received) = timeout_at(task.update_at, socket.receive()).await {
             task.receive(&received);
         }
     }
-}
-
-async fn with_timeout<T>(pause: Duration, what: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout(pause, what).await.ok()
 }
 
 struct ClockSyncTask {
@@ -71,39 +81,53 @@ struct ClockSyncTask {
     /// The other nodes, in the same order as the peers in [`ClockSync`].
     members: Vec<Member>,
     voters: Option<Voters>,
+    /// The index of the membership at the last [`Self::review`], and when the next review is due.
+    reviewed: Option<(u64, Instant)>,
     own_crc: u32,
-    update_due_ns: i64,
+    update_at: Instant,
     /// The total shift of the wall clock caused by injected faults, as of the last update of cluster time.
     injected_ns: i64,
     log_due_ns: i64,
 }
 
 impl ClockSyncTask {
-    /// Updates cluster time if an update is due, and returns the time until the next update.
-    fn update_if_due(&mut self) -> Duration {
-        let clock = self.clocks.cluster_clock.clock().clone();
-        if clock.monotonic_ns() >= self.update_due_ns {
-            self.update();
-            let now_ns = clock.monotonic_ns();
-            let due_ns = self
-                .clocks
-                .cluster_clock
-                .with_clock_sync(|clock_sync| clock_sync.due_ns(now_ns));
-            // Tokio's timers have a resolution of one millisecond, so a shorter wait would be useless.
-            self.update_due_ns = due_ns.max(now_ns + MS);
-        }
-        let pause_us = u64::try_from((self.update_due_ns - clock.monotonic_ns()) / US).unwrap_or(0);
-        Duration::from_micros(pause_us.max(1_000))
+    fn next_tick(&self) -> Option<Instant> {
+        Some(self.clocks.replica.get()?.period_end(TICK))
+    }
+
+    /// Returns the time of the next update: the node's next tick, unless a probe is due earlier.
+    fn next_update(&self) -> Instant {
+        let clock = &self.clocks.cluster_clock;
+        let now_ns = clock.clock().monotonic_ns();
+        // Tokio's timers have a resolution of one millisecond, so a shorter wait would be useless.
+        let pause_ns = (clock.with_clock_sync(|clock_sync| clock_sync.due_ns(now_ns)) - now_ns).max(MS);
+        let due = Instant::now() + Duration::from_nanos(pause_ns.unsigned_abs());
+        self.next_tick()
+            .filter(|tick| *tick <= due + MAX_TICK_DELAY)
+            .unwrap_or(due)
     }
 
     /// Updates cluster time, and sends a probe to each peer that is due for one.
     fn update(&mut self) {
         let clock = self.clocks.cluster_clock.clock().clone();
         let now = clock.now();
-        self.update_members();
+        self.review();
+        // A regular probe that cannot wait for the next tick is sent early. The probes after it then fall on ticks.
+        let early_ns = self.next_tick().map_or(0, |tick| {
+            i64::from(
+                (tick - Instant::now())
+                    .saturating_sub(MAX_TICK_DELAY)
+                    .subsec_nanos(),
+            )
+        });
         let (due, news) = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
             clock_sync.update_cluster_time(&now);
-            (clock_sync.peers_to_probe(now.mono_ns), clock_sync.take_events())
+            let mut due = clock_sync.peers_to_probe(now.mono_ns + early_ns);
+            due.retain(|place| {
+                let peer = &clock_sync.peers()[*place];
+                peer.interval_ns() == MAX_PROBE_INTERVAL_NS || peer.due_ns() <= now.mono_ns
+            });
+            (due, clock_sync.take_events())
         });
         self.report(&news, Some(&now));
         if now.mono_ns >= self.log_due_ns {
@@ -121,6 +145,26 @@ impl ClockSyncTask {
                 .with_clock_sync(|clock_sync| clock_sync.on_probe_sent(peer, nonce, clock.monotonic_ns()));
             self.clocks.socket.ask(&self.members[peer], datagram);
         }
+    }
+
+    /// Updates the members and the phase of the ticks, if the membership has changed or a [`REVIEW_PERIOD`] has ended.
+    fn review(&mut self) {
+        if let Some(replica) = self.clocks.replica.get() {
+            let index = replica.raft.state(|state| state.membership_index());
+            let is_current = |(known, due)| known == index && Instant::now() < due;
+            if self.reviewed.is_some_and(is_current) {
+                return;
+            }
+            let moment = self.clocks.cluster_clock.moment();
+            // Without cluster time, review at each update, because the node may still be learning its members.
+            if moment.synchronised {
+                replica
+                    .ticks
+                    .align(replica.started.elapsed(), moment.corrected_us);
+                self.reviewed = Some((index, replica.period_end(REVIEW_PERIOD)));
+            }
+        }
+        self.update_members();
     }
 
     fn update_members(&mut self) {
@@ -185,14 +229,14 @@ impl ClockSyncTask {
                     tracing::debug!(target: "clock", "ignored an answer without a probe, from {}", received.from);
                     return;
                 };
-                let (outcome, due_ns, news) = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
+                let (outcome, news) = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
                     let outcome = clock_sync.handle_answer(peer, head.nonce, answer, arrived_ns, &now);
                     if outcome != Outcome::Refused {
                         clock_sync.update_cluster_time(&now);
                     }
-                    (outcome, clock_sync.due_ns(now.mono_ns), clock_sync.take_events())
+                    (outcome, clock_sync.take_events())
                 });
-                self.update_due_ns = self.update_due_ns.min(due_ns);
+                self.update_at = self.update_at.min(self.next_update());
                 if outcome == Outcome::Refused {
                     tracing::debug!(target: "clock", "ignored an implausible answer of {}", self.members[peer].name);
                 } else if tracing::enabled!(target: "clock", tracing::Level::TRACE) {

@@ -23,14 +23,14 @@ use crate::{
     replica::Replica,
 };
 
-/// The shortest pause between two refreshes of the cached consumer statistics.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+/// The cached consumer statistics are refreshed at most once in this period.
+const PERIOD: Duration = Duration::from_millis(100);
 /// The longest pause between two refreshes of the cached consumer statistics. The pause is a multiple of the last
 /// refresh's duration. If the process was suspended during that refresh, the pause would be very long without this
 /// limit.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The pause between two refreshes of the cached consumer statistics, as a multiple of the time that the last refresh
-/// took. The pause is clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
+/// took.
 const PAUSE_FACTOR: u32 = 50;
 /// Maximum number of consumers in the status and the metrics. The consumers with the largest lag are chosen.
 const MAX_IN_STATUS: usize = 2_000;
@@ -84,7 +84,12 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         }
         *replica.summary.lock() = summary.into();
         drop(before);
-        sleep((began.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+        let pause = began.elapsed() * PAUSE_FACTOR;
+        if pause > PERIOD {
+            sleep(pause.min(LONGEST_PAUSE)).await;
+        } else {
+            replica.await_period(PERIOD).await;
+        }
         if applied.changed().await.is_err() {
             return;
         }

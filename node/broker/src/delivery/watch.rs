@@ -16,6 +16,7 @@ use wiber_protocol::work_op::{Parting, WorkAction};
 use wiber_state::{Key, State};
 
 use crate::{
+    clock::TICK,
     replica::{Replica, leader::Leader},
     rpc::link::PeerProcessState,
 };
@@ -56,7 +57,9 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         if is_idle && applied.changed().await.is_err() {
             return;
         }
-        replica.await_period(CHECK_INTERVAL).await;
+        replica
+            .await_period(if is_idle { TICK } else { CHECK_INTERVAL })
+            .await;
         // Skip this round if the state may be outdated: a member's `Leave` may still be queued or not applied yet.
         if replica.local_members.has_posts() || !replica.is_caught_up() {
             continue;
@@ -72,7 +75,10 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
                 .post(&key, WorkAction::Leave { token, parting });
         }
         // Sleep 100 times as long as the check took, so that this task stays cheap even with very many members.
-        sleep((began.elapsed() * 100).min(lost_node_timeout(&replica))).await;
+        let pause = began.elapsed() * 100;
+        if pause > CHECK_INTERVAL {
+            sleep(pause.min(lost_node_timeout(&replica))).await;
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use wiber_protocol::event::{EventKind, RpcKind, RpcMessage, TraceEvent};
 
 pub use self::followed::lamport_range;
@@ -64,6 +64,8 @@ struct Inner {
     /// Sends events to the current subscribers. `ring` is locked during the send, so that a new subscriber neither
     /// misses an event nor gets one twice.
     live: broadcast::Sender<Arc<TraceEvent>>,
+    /// Notifies after each event that belongs to neither a heartbeat nor a read index.
+    notable: watch::Sender<()>,
 }
 
 impl Trace {
@@ -90,6 +92,7 @@ impl Trace {
             ring: Mutex::new(VecDeque::with_capacity(RING_EVENTS)),
             earlier_roles: Mutex::default(),
             live: broadcast::Sender::new(RING_EVENTS),
+            notable: watch::Sender::new(()),
         }))
     }
 
@@ -193,6 +196,10 @@ impl Trace {
     fn record(&self, mut event: TraceEvent) {
         let mut ring = self.0.ring.lock();
         event.seq = self.0.seq.fetch_add(1, Relaxed) + 1;
+        let is_routine = event
+            .rpc
+            .as_ref()
+            .is_some_and(|rpc| matches!(rpc.kind, RpcKind::Heartbeat | RpcKind::ReadIndex));
         let event = Arc::new(event);
         if ring.len() == RING_EVENTS
             && let Some(oldest) = ring.pop_front()
@@ -207,6 +214,9 @@ impl Trace {
         ring.push_back(Arc::clone(&event));
         // Ignore the result, because sending fails only if there are no subscribers.
         let _ = self.0.live.send(event);
+        if !is_routine {
+            self.0.notable.send_replace(());
+        }
     }
 }
 

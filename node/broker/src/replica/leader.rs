@@ -4,7 +4,12 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use wiber_protocol::{ids::RaftId, membership::Member};
 
-use crate::{clock::Elapsed, raft::RaftState, replica::Replica, rpc::link::PeerProcessState};
+use crate::{
+    clock::{Elapsed, TICK},
+    raft::RaftState,
+    replica::Replica,
+    rpc::link::PeerProcessState,
+};
 
 /// A node reports the leader as unknown after a silence of `UNKNOWN_AFTER_TIMEOUTS` × the maximum election timeout.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
@@ -197,7 +202,11 @@ impl Replica {
                     return suspicion;
                 }
             }
-            tokio::time::sleep(rest.max(SUSPICION_CHECK_PAUSE)).await;
+            if rest > TICK {
+                self.await_period(TICK).await;
+            } else {
+                tokio::time::sleep(rest.max(SUSPICION_CHECK_PAUSE)).await;
+            }
         }
     }
 

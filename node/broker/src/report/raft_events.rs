@@ -1,6 +1,7 @@
 //! Reports changes of this node's role and of the leader, in the log output, the trace, the
 //! metrics and `/status`.
 
+mod polling;
 mod reasons;
 
 use std::{sync::Arc, time::Duration};
@@ -8,14 +9,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
 
-use crate::{
-    clock::BEAT_INTERVAL, observe::counters::increment, raft::RaftState, replica::Replica,
-    report::status::StatusBoard,
-};
+use crate::{observe::counters::increment, raft::RaftState, replica::Replica, report::status::StatusBoard};
 
 /// How long the task watches closely after a change of leadership, so that it can time the election's events exactly.
 ///
-/// During this time it reacts to every change of the Raft state, instead of polling once per [`BEAT_INTERVAL`]. It
+/// During this time it reacts to every change of the Raft state, instead of polling once per tick. It
 /// returns to polling early once a leader is known and this node's log is committed.
 const CLOSE_WATCH_DURATION: Duration = Duration::from_millis(500);
 
@@ -36,6 +34,7 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
     let mut attentive_until = Instant::now() + CLOSE_WATCH_DURATION;
     let mut is_running = true;
     let mut service = replica.out_of_service.subscribe();
+    let mut poller = polling::Poller::default();
     let mut seen = ReportedState::default();
     let mut logged: Vec<String> = Vec::new();
     loop {
@@ -71,7 +70,7 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
             }
             changed = watch.changed(), if Instant::now() < attentive_until => changed.is_ok(),
             changed = service.changed() => changed.is_ok(),
-            () = replica.await_period(BEAT_INTERVAL) => true,
+            () = poller.await_change(&replica, &board) => true,
         };
     }
 }

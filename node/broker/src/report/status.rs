@@ -79,8 +79,10 @@ pub(crate) struct StatusBoard {
     pub formation: Arc<Mutex<Formation>>,
     /// Why this node can neither form nor join a cluster.
     pub refused: Arc<Mutex<Option<String>>>,
-    /// A counter that rises whenever the status has changed.
+    /// A counter that rises whenever the status has changed in more than its log positions.
     pub changes: watch::Sender<u64>,
+    /// Notifies when a log position has moved. The value is the index of the newest flushed entry.
+    pub progress: watch::Sender<u64>,
     pub started_us: u64,
     pub lamport_start: u64,
     /// The monotonic time of the last successful flush, in microseconds. 0 before the first flush.
@@ -415,6 +417,10 @@ impl StatusSource for StatusBoard {
 
     fn changed(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
+    }
+
+    fn progress(&self) -> watch::Receiver<u64> {
+        self.progress.subscribe()
     }
 
     fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {

@@ -129,6 +129,11 @@ impl Report {
         self.0.broker.source.changed()
     }
 
+    /// Returns a receiver that is notified when a log position moves. Its value is the newest flushed index.
+    pub fn progress(&self) -> watch::Receiver<u64> {
+        self.0.broker.source.progress()
+    }
+
     pub fn cluster_us(&self) -> i64 {
         self.0.broker.source.cluster_us()
     }

@@ -129,11 +129,11 @@ fn earliest_ms(moment: &Moment) -> i64 {
     us.div_euclid(1_000) + early_ms
 }
 
-/// Publishes the due runs while this node leads, and logs why a run is delayed. Runs forever.
+/// Publishes the due runs while this node leads, and logs why a run is delayed. Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut warned: Option<(String, Instant)> = None;
     let mut replanned: Option<(u64, Instant)> = None;
-    loop {
+    while replica.await_leading().await {
         let pause = match replica.leader() {
             Leader::Own { term } if replica.log_format.has_applied_own_term(term) => {
                 if replanned.is_none_or(|(known, at)| known != term || at.elapsed() > REPLAN_PERIOD) {
@@ -152,7 +152,10 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             tracing::warn!(target: "publish", "a run of a schedule is delayed: {cause}");
             warned = Some((cause.clone(), Instant::now()));
         }
-        sleep(pause.unwrap_or(PERIOD)).await;
+        match pause {
+            Ok(pause) if pause < PERIOD => sleep(pause).await,
+            _ => replica.await_period(PERIOD).await,
+        }
     }
 }
 

@@ -37,6 +37,8 @@ use crate::{
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.
 const PERIOD: Duration = Duration::from_millis(50);
+/// How often a leader without timers checks for expired deduplication ids.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum and maximum interval between ticks (empty log entries that advance the replicated clock). Within these
 /// bounds, the interval is 1% of the time until the next timer is due.
 const SHORTEST_TICK_MS: u64 = 1_000;
@@ -47,22 +49,21 @@ const MAX_RELEASES_PER_ENTRY: usize = 256;
 /// The approximate size of a delayed record without its body.
 const RELEASE_OVERHEAD_BYTES: u64 = 256;
 
-/// Fires the due timers while this node leads. Runs forever.
+/// Fires the due timers while this node leads. Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut applied = replica.watermarks.watch_applied();
-    loop {
+    while replica.await_leading().await {
         let has_timers = |state: &State| {
             state.next_work_ms().is_some()
                 || state.consumers.next_wake_ms().is_some()
                 || state.consumers.upcoming_retry_ms(state.clock_ms).is_some()
                 || state.delayed.count() > 0
-                || state.ids.window.due_ms().is_some()
         };
         applied.mark_unchanged();
-        if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
-            return;
+        let idle_end = replica.period_end(IDLE_PERIOD);
+        if has_timers(&replica.state.read()) || timeout_at(idle_end, applied.changed()).await.is_ok() {
+            await_next_check(&replica, &mut applied).await;
         }
-        await_next_check(&replica, &mut applied).await;
         while let Leader::Own { term } = replica.leader() {
             match fire_due_timers(&replica, &stamper, term).await {
                 Ok(true) => {}
@@ -79,10 +80,10 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     }
 }
 
-/// Waits for one [`PERIOD`]. If any group has lanes or limits, wakes earlier when the next delivery is due. Otherwise a
+/// Waits for the next [`PERIOD`]. If any group has lanes or limits, wakes earlier when the next delivery is due. Otherwise a
 /// rate-limited group could not reach its configured rate.
 async fn await_next_check<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
-    let end = Instant::now() + PERIOD;
+    let end = replica.period_end(PERIOD);
     while let Leader::Own { term } = replica.leader()
         && replica.state.read().consumers.has_lanes()
         && (!replica.disk_space.is_full() || can_drain_queues(replica))

@@ -79,15 +79,15 @@ async fn watch_member(replica: &Replica, id: RaftId, member: &Member) {
                 .and_then(|connected| Some(connected.hello.as_ref()?.raft_id));
             found.is_some_and(|found| found != id)
         };
-        let pause =
+        let next =
             if compare_and_record(replica, &link, id).await.is_ok() || link.disk_hangs() || is_replaced() {
-                INTERVAL
+                replica.period_end(INTERVAL)
             } else {
-                RETRY_PAUSE
+                tokio::time::Instant::now() + RETRY_PAUSE
             };
         // Wait until the next comparison. Wake early if the connection changes, so that a new connection is checked at
         // once.
-        drop(tokio::time::timeout(pause, presence.changed()).await);
+        drop(tokio::time::timeout_at(next, presence.changed()).await);
     }
 }
 

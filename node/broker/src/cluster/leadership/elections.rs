@@ -10,16 +10,15 @@
 
 use std::sync::Arc;
 
-use crate::{clock::BEAT_INTERVAL, replica::Replica};
+use crate::{clock::TICK, replica::Replica};
 
-/// Once per `BEAT_INTERVAL`, records that this process is running, and allows or forbids elections in the Raft engine. Never
-/// returns.
+/// Regularly records that this process is running, and allows or forbids elections in the Raft engine. Never returns.
 pub(crate) async fn run(replica: Arc<Replica>) {
-    let mut were_allowed = true;
+    let (mut were_allowed, mut interval) = (true, TICK / 2);
     loop {
-        replica.await_period(BEAT_INTERVAL).await;
+        replica.await_period(interval).await;
         let now_us = replica.clock.monotonic_us();
-        replica.running.beat(now_us);
+        interval = replica.running.beat(now_us);
         let are_allowed = may_start_election(&replica, now_us);
         if std::mem::replace(&mut were_allowed, are_allowed) != are_allowed {
             replica.raft.allow_elections(are_allowed);

@@ -38,7 +38,7 @@ impl OtherClusters {
         loop {
             // Keep the links from one check to the next, so that their connections stay open.
             links = self.check_other_nodes(links).await;
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.replica.await_period(CHECK_INTERVAL).await;
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use crate::{
     cluster::membership::discovery::{Discovery, JoinAnswer},
@@ -47,7 +47,9 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
                 refused_us = Some(leave_service(replica, reason));
             }
         }
-        if let Ok(Err(stopped)) = timeout(JOIN_REQUEST_INTERVAL, leadership.changed()).await {
+        if let Ok(Err(stopped)) =
+            timeout_at(replica.period_end(JOIN_REQUEST_INTERVAL), leadership.changed()).await
+        {
             match state.read(|state| state.failure()) {
                 Some(reason) => anyhow::bail!(reason),
                 None => return Err(stopped.into()),

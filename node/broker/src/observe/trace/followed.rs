@@ -41,14 +41,14 @@ impl Trace {
         newest.is_some_and(|index| index >= entries.start())
     }
 
-    /// Like [`Self::allow_local_event`], but allows a larger burst if the event belongs to a publish that is traced
+    /// Like [`Self::allow_local_event`], but has a higher limit if the event belongs to a publish that is traced
     /// step by step (`is_followed`). That trace then stays complete while other events are dropped.
     pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_local(kind, self.monotonic_us()))
             || self.allow_local_event(kind)
     }
 
-    /// Like [`Self::sample_rpc`], but allows a larger burst if the RPC belongs to a publish that is traced step by step
+    /// Like [`Self::sample_rpc`], but has a higher limit if the RPC belongs to a publish that is traced step by step
     /// (`is_followed`). That trace then stays complete while other RPCs are dropped.
     pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)

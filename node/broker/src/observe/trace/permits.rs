@@ -1,47 +1,63 @@
 //! Limits how many events a second are traced. Uses the generic cell rate algorithm (ITU-T I.371, annex A), which needs
 //! no lock.
+//!
+//! Tracing a commit on all nodes, and recording that trace, costs about as much as the commit. So a burst is traced in
+//! full, but of a steady load little more than the followed publishes.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use wiber_protocol::event::{EventKind, RpcKind};
 
-/// Maximum number of traced RPCs a second, not counting elections and heartbeats. Each RPC causes up to four trace
-/// events in the cluster.
-const RPCS_PER_S: u64 = 200;
+/// Maximum number of traced RPCs a second, not counting elections, heartbeats and followed publishes. Each RPC
+/// causes up to four trace events in the cluster.
+const RPCS_PER_S: u64 = 20;
 /// Maximum number of traced heartbeats a second, to all peers together. More heartbeats would push other events out of
 /// the trace's ring buffer.
 const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flush events that a node traces per second. Appends, commits, applies, publishes and deliveries
 /// each have a separate limit of the same size.
-const LOCAL_EVENTS_PER_S: u64 = 100;
-/// Maximum number of submissions per second that a node traces step by step. Unused allowance accumulates for up to
-/// [`FOLLOWED_BURST_US`], which permits a burst.
+const LOCAL_EVENTS_PER_S: u64 = 10;
+/// Maximum number of submissions per second that a node traces step by step.
 const FOLLOWED_PER_S: u64 = 10;
-const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst limit for the events of publishes that are traced step by step. It is larger than `BURST_US`, so that
-/// these events still pass when ordinary events are already rejected. The long-term rate is the same.
-const PRIORITY_BURST_US: u64 = 4_000_000;
+/// Unused permits accumulate for this many seconds, which allows a burst. Those of heartbeats accumulate for a second.
+const BURST_S: u64 = 10;
+/// The steps of followed publishes have this many times the ordinary rate, because every node chooses such publishes.
+const FOLLOWED_FACTOR: u64 = 10;
+const FOLLOWED_STEPS_BURST_S: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct TraceRateLimits {
     followed: RateLimiter,
     rpcs: RateLimiter,
+    followed_rpcs: RateLimiter,
     heartbeats: RateLimiter,
-    append: RateLimiter,
-    flush: RateLimiter,
-    commit: RateLimiter,
-    apply: RateLimiter,
-    publish: RateLimiter,
-    deliver: RateLimiter,
+    append: LocalLimits,
+    flush: LocalLimits,
+    commit: LocalLimits,
+    apply: LocalLimits,
+    publish: LocalLimits,
+    deliver: LocalLimits,
+}
+
+/// The limits for one kind of local events.
+#[derive(Debug)]
+struct LocalLimits {
+    ordinary: RateLimiter,
+    followed: RateLimiter,
 }
 
 impl TraceRateLimits {
     pub(super) fn new() -> Self {
-        let local = || RateLimiter::per_second(LOCAL_EVENTS_PER_S);
+        let followed = |per_s| RateLimiter::new(per_s * FOLLOWED_FACTOR, FOLLOWED_STEPS_BURST_S);
+        let local = || LocalLimits {
+            ordinary: RateLimiter::new(LOCAL_EVENTS_PER_S, BURST_S),
+            followed: followed(LOCAL_EVENTS_PER_S),
+        };
         Self {
-            followed: RateLimiter::per_second(FOLLOWED_PER_S),
-            rpcs: RateLimiter::per_second(RPCS_PER_S),
-            heartbeats: RateLimiter::per_second(HEARTBEATS_PER_S),
+            followed: RateLimiter::new(FOLLOWED_PER_S, BURST_S),
+            rpcs: RateLimiter::new(RPCS_PER_S, BURST_S),
+            followed_rpcs: followed(RPCS_PER_S),
+            heartbeats: RateLimiter::new(HEARTBEATS_PER_S, 1),
             append: local(),
             flush: local(),
             commit: local(),
@@ -66,23 +82,23 @@ impl TraceRateLimits {
     }
 
     pub(super) fn allow_following(&self, now_us: u64) -> bool {
-        self.followed.take_within(now_us, FOLLOWED_BURST_US)
+        self.followed.take(now_us)
     }
 
     pub(super) fn allow_followed_rpc(&self, now_us: u64) -> bool {
-        self.rpcs.take_within(now_us, PRIORITY_BURST_US)
+        self.followed_rpcs.take(now_us)
     }
 
     pub(super) fn allow_followed_local(&self, kind: EventKind, now_us: u64) -> bool {
         self.rate_of(kind)
-            .is_none_or(|rate| rate.take_within(now_us, PRIORITY_BURST_US))
+            .is_none_or(|rate| rate.ordinary.take(now_us) || rate.followed.take(now_us))
     }
 
     pub(super) fn allow_local(&self, kind: EventKind, now_us: u64) -> bool {
-        self.rate_of(kind).is_none_or(|rate| rate.take(now_us))
+        self.rate_of(kind).is_none_or(|rate| rate.ordinary.take(now_us))
     }
 
-    fn rate_of(&self, kind: EventKind) -> Option<&RateLimiter> {
+    fn rate_of(&self, kind: EventKind) -> Option<&LocalLimits> {
         match kind {
             EventKind::Append => Some(&self.append),
             EventKind::Flush => Some(&self.flush),
@@ -99,35 +115,30 @@ impl TraceRateLimits {
     }
 }
 
-/// Limits the number of events per second. After an idle second, it accepts a burst of one second's quota.
+/// Limits the number of events per second.
 #[derive(Debug)]
 struct RateLimiter {
     interval_us: u64,
+    /// After an idle period, the limiter grants this much time's worth of permits at once.
+    burst_us: u64,
     /// The time until which the quota is used up. Each accepted event moves it `interval_us` further. An event is
     /// rejected if that would move it more than one burst ahead of the clock.
     next_us: AtomicU64,
 }
 
-/// The size of a burst, in microseconds: after an idle period, the limiter grants this much time's worth of permits at
-/// once.
-const BURST_US: u64 = 1_000_000;
-
 impl RateLimiter {
-    fn per_second(permits: u64) -> Self {
+    fn new(per_s: u64, burst_s: u64) -> Self {
         Self {
-            interval_us: 1_000_000 / permits,
+            interval_us: 1_000_000 / per_s,
+            burst_us: burst_s * 1_000_000,
             next_us: AtomicU64::new(0),
         }
     }
 
     fn take(&self, now_us: u64) -> bool {
-        self.take_within(now_us, BURST_US)
-    }
-
-    fn take_within(&self, now_us: u64, burst_us: u64) -> bool {
         let give = |next_us: u64| {
             let after = next_us.max(now_us) + self.interval_us;
-            (after <= now_us + burst_us).then_some(after)
+            (after <= now_us + self.burst_us).then_some(after)
         };
         self.next_us.fetch_update(Relaxed, Relaxed, give).is_ok()
     }
@@ -144,14 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_second_allows_one_second_of_permits_at_once() {
+    fn a_burst_is_traced_in_full_and_a_steady_load_is_sampled() {
         let permits = TraceRateLimits::new();
         assert_eq!(
             count_granted_permits(&permits, RpcKind::Append, 5_000_000, 1_000),
             200
         );
         assert_eq!(
-            count_granted_permits(&permits, RpcKind::Append, 5_100_000, 1_000),
+            count_granted_permits(&permits, RpcKind::Append, 6_000_000, 1_000),
             20
         );
         assert_eq!(

@@ -2,9 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use tokio::sync::broadcast::{
-    Receiver,
-    error::{RecvError, TryRecvError},
+use tokio::sync::{
+    broadcast::{
+        Receiver,
+        error::{RecvError, TryRecvError},
+    },
+    watch,
 };
 use wiber_protocol::event::{TraceBatch, TraceEvent};
 
@@ -22,6 +25,7 @@ pub struct TraceSubscription {
     /// The events for the next batch. They are kept here, so that none is lost if [`Self::next_batch`] is cancelled.
     pending: VecDeque<Arc<TraceEvent>>,
     live: Receiver<Arc<TraceEvent>>,
+    notable: watch::Receiver<()>,
     lagged: u64,
 }
 
@@ -32,6 +36,7 @@ impl TraceSubscription {
         live: Receiver<Arc<TraceEvent>>,
     ) -> Self {
         Self {
+            notable: trace.0.notable.subscribe(),
             trace,
             pending: ring,
             live,
@@ -53,6 +58,24 @@ impl TraceSubscription {
             }
             tokio::time::sleep(BATCH_WINDOW).await;
         }
+        self.take_batch()
+    }
+
+    /// Waits for an event that is newer than the last batch, and belongs to neither a heartbeat nor a read index. This
+    /// function is cancel safe.
+    pub async fn await_notable(&mut self) {
+        // The wait cannot fail, because `self.trace` owns the sender.
+        drop(self.notable.changed().await);
+    }
+
+    /// Returns whether events wait for [`Self::take_batch`].
+    pub fn has_events(&self) -> bool {
+        !(self.pending.is_empty() && self.live.is_empty())
+    }
+
+    /// Returns the oldest waiting events, at most `BATCH_EVENTS`.
+    pub fn take_batch(&mut self) -> TraceBatch {
+        self.notable.mark_unchanged();
         self.gather();
         let count = self.pending.len().min(BATCH_EVENTS);
         TraceBatch {

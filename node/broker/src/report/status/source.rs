@@ -30,8 +30,10 @@ pub trait StatusSource: Send + Sync + 'static {
     fn cluster_us(&self) -> i64 {
         self.status().at_us
     }
-    /// Returns a receiver that counts the changes of [`Self::status`].
+    /// Returns a receiver that counts the changes of [`Self::status`], except those of log positions and measurements.
     fn changed(&self) -> watch::Receiver<u64>;
+    /// Returns a receiver that is notified when a log position moves. Its value is the newest flushed index.
+    fn progress(&self) -> watch::Receiver<u64>;
     /// Returns an error if no majority answers or the disk does not take writes.
     fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>>;
     /// If [`Self::ready`] takes longer than this, the node is reported as not ready.
