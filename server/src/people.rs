@@ -28,7 +28,7 @@ use wiber_protocol::{
 pub(crate) use self::presence::SocketIdentity;
 use self::presence::{NoticeKind, Presence};
 
-/// Changes to presence are batched for this long. So a busy gateway sends at most 50 batches per second.
+/// Changes to presence are batched for this long, and so are the news of a gateway without users.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of presence frames that are sent per round. This limits presence traffic to 6 MB a second. Further
 /// changes wait for the next round.
@@ -251,7 +251,8 @@ impl Shared {
     async fn follow_news(self: Arc<Self>, sink: Sink) {
         let (mut cursor, mut failures) = (NewsCursor::default(), 0_u64);
         loop {
-            let next = self.client.next_changes(&mut cursor).await;
+            let has_users = || self.presence.lock().has_sockets();
+            let next = self.client.next_changes(&mut cursor, has_users).await;
             *self.outage.lock() = next.as_ref().err().map(|error| match error {
                 CallError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
                 _ => UserOutage::Unavailable,
@@ -261,6 +262,9 @@ impl Shared {
                     failures = 0;
                     self.follows_news.send_replace(true);
                     self.dispatch_news(page, &sink);
+                    if !has_users() {
+                        sleep(BATCH_INTERVAL).await;
+                    }
                 }
                 Err(error) => {
                     failures += 1;

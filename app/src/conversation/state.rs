@@ -203,6 +203,9 @@ impl Transcript {
     pub fn clear_stored(&mut self) {
         self.stored.clear();
         self.by_id.clear();
+        for outgoing in &mut self.outbox {
+            outgoing.seen = Some(0);
+        }
         (self.next_offset, self.earlier, self.start) = (None, 0, 0);
     }
 
@@ -231,7 +234,7 @@ impl Transcript {
             message_id,
             sender: sender.to_owned(),
             text: text.to_owned(),
-            seen: self.expected_offset() - 1,
+            seen: self.next_offset.map(|next| next - 1),
             delivery: Delivery::Waiting,
             sent: 0,
             first_sent_us: None,

@@ -65,7 +65,7 @@ test('users keep every message and read marker through an upgrade', async ({ rig
   await stage('chat on the release', () => talkers.start());
   for (const id of rig.cluster.ids) await stage(`upgrade ${id}`, () => restartNode(rig, id));
   for (const gateway of rig.gateways) await stage(`upgrade ${gateway.name}`, () => upgradeGateway(rig, gateway));
-  // The nodes refuse the switch for some seconds after a released gateway has served a user.
+  // The nodes refuse the switch for some seconds after a released gateway has stopped.
   await stage('switch the format', async () => console.log(`    ${await retried(() => switchFormat(rig))}`));
   talkers.useSeen();
   for (const id of rig.cluster.ids) await stage(`restart ${id}`, () => restartNode(rig, id));
@@ -107,8 +107,13 @@ test.describe('from format 6', () => {
       );
     });
 
+    // A frozen gateway misses the switch.
     ada.client.disconnect();
+    const [pid] = rig.pids([released.name]);
+    process.kill(pid!, 'SIGSTOP');
     expect(await retried(() => switchFormat(rig))).toContain('switched from log format 6');
+    process.kill(pid!, 'SIGCONT');
+    await expect.poll(() => health(released)).toMatch(/^503 /);
     for (const user of ['ada', 'max']) expect(await admits(rig, released, user), `${user} is admitted`).toBe(false);
     await eventually('the upgraded gateway admits users', () => admits(rig, upgraded, 'ada'));
   });

@@ -74,27 +74,41 @@ impl Client {
         Ok(self.inner.call(Call::Send(message), until, cost, judge).await?.0)
     }
 
-    /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it.
-    pub async fn next_changes(&self, cursor: &mut NewsCursor) -> Result<Changes, CallError> {
-        let ask = async |after| {
+    /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it. The
+    /// changes have their rows if `wants_rows` says so when they arrive.
+    pub async fn next_changes(
+        &self,
+        cursor: &mut NewsCursor,
+        wants_rows: impl Fn() -> bool,
+    ) -> Result<Changes, CallError> {
+        let ask = async |after, with_rows| {
             let until = Instant::now() + self.inner.options.read_timeout;
             match self
                 .inner
-                .call_for_reply(Call::News(after), until, &mut 0)
+                .call_for_reply(Call::News { after, with_rows }, until, &mut 0)
                 .await?
             {
                 (Reply::News(changes), cluster) => Ok((changes, cluster)),
                 _ => Err(wrong_reply()),
             }
         };
-        let (mut changes, mut cluster) = ask(cursor.0.as_ref().map(|(at, _)| *at)).await?;
+        let (after, with_rows) = (cursor.0.as_ref().map(|(at, _)| *at), wants_rows());
+        let (mut changes, mut cluster) = ask(after, with_rows).await?;
+        if !with_rows && !changes.news.is_empty() && wants_rows() {
+            (changes, cluster) = ask(after, true).await?;
+        }
         if cursor.0.as_ref().is_some_and(|(_, known)| *known != cluster) {
-            (changes, cluster) = ask(None).await?;
+            (changes, cluster) = ask(None, false).await?;
             (changes.lost, changes.next.removals) = (true, 0);
         }
         cursor.0 = Some((changes.next, cluster));
         Ok(changes)
     }
+}
+
+/// Returns whether nodes before 0.5.0 can take the message as a publish.
+pub(crate) fn is_plain(message: &NewMessage) -> bool {
+    message.user.is_none() && message.seen.is_none() && !message.is_quiet
 }
 
 fn wrong_reply() -> CallError {
@@ -172,7 +186,9 @@ impl Inner {
                 self.called.store(node, Relaxed);
             }
             if attempts % self.nodes.count() == 0 {
-                if has_old && !has_new && !is_open {
+                // A plain direct message has another way through old nodes, so it need not wait for the new ones.
+                let has_other_way = matches!(&*call, Call::Send(message) if is_plain(message));
+                if has_old && !is_open && (has_other_way || !has_new) {
                     return Err(CallError::OldNodes);
                 }
                 sleep_until(until.min(Instant::now() + backoff.next())).await;
@@ -214,8 +230,9 @@ impl Inner {
             }
             Ok(Err(failure)) => failure.into(),
             Err(_) => {
-                // One caller's short deadline must not break the connection for the others.
-                if attempt_end < until {
+                // One caller's short deadline must not break the connection for the others. But a user's next message must
+                // not overtake this one.
+                if attempt_end < until || matches!(&**call, Call::Send(message) if message.user.is_some()) {
                     self.dialer
                         .lost
                         .mark_lost(link.note_timeout().filter(|_| call.is_change()));

@@ -12,7 +12,7 @@ use wiber_protocol::{
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published, ReadError,
     backoff::Backoff,
-    calls::CallError,
+    calls::{CallError, is_plain},
     gathered::Batchable,
     link::Answer,
     own_connection::{ask_node, judge_reply},
@@ -112,9 +112,7 @@ impl Client {
         let rejected = |line: &str| Err(PublishError::Rejected(explain_answer(line)));
         match Box::pin(self.send_as_person(new.clone(), until, &mut 0)).await {
             Ok(result) => result,
-            Err(CallError::OldNodes) if new.seen.is_none() && !new.is_quiet => {
-                Box::pin(self.send_to_old_nodes(&new, until)).await
-            }
+            Err(CallError::OldNodes) if is_plain(&new) => Box::pin(self.send_to_old_nodes(&new, until)).await,
             Err(CallError::OldNodes) => rejected("ERR unknown"),
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => rejected(UNKNOWN_SEEN),
             Err(error @ CallError::Declined(Declined::NeedsFormat)) => {

@@ -73,7 +73,10 @@ pub enum Call {
     /// Asks when a user was last removed.
     Removal(String),
     /// Waits briefly for the changes after a position. Without a position, asks for the current one.
-    News(Option<NewsPosition>),
+    News {
+        after: Option<NewsPosition>,
+        with_rows: bool,
+    },
 }
 
 /// A person's message.
@@ -272,7 +275,7 @@ impl Call {
                 check_topic(topic)
             }
             Self::List { person, .. } | Self::Removal(person) => check_person(person),
-            Self::News(_) => Ok(()),
+            Self::News { .. } => Ok(()),
         }
     }
 
@@ -320,7 +323,7 @@ wire! { Compact:
         3 => History { topic, start, epoch, limit },
         4 => List { person, after, limit, listable },
         5 => Removal(person),
-        6 => News(after),
+        6 => News { after, with_rows },
     }
     struct NewMessage { topic, person, id, body as Fixed, seen, is_quiet, user }
     struct Allowance { may_create, may_search }

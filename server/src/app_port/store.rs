@@ -202,11 +202,14 @@ impl Store {
         })
     }
 
-    async fn call<T>(&self, call: Call, cost: &mut u64, pick: fn(Reply) -> Option<T>) -> Result<T, Refusal> {
-        let (until, _place) = (
-            Instant::now() + CALL_TIMEOUT,
-            self.place_for_call(call.is_change()).await?,
-        );
+    async fn call<T>(
+        &self,
+        call: Call,
+        began: Instant,
+        cost: &mut u64,
+        pick: fn(Reply) -> Option<T>,
+    ) -> Result<T, Refusal> {
+        let (until, _place) = (began + CALL_TIMEOUT, self.place_for_call(call.is_change()).await?);
         let result = Box::pin(self.client.call(call, until, cost, pick)).await;
         result.map_err(|error| self.call_refusal(&error))
     }

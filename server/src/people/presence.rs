@@ -174,6 +174,10 @@ impl Presence {
         }
     }
 
+    pub(super) fn has_sockets(&self) -> bool {
+        self.sockets > 0
+    }
+
     /// Counts a user's socket. Returns whether the gateway was muted.
     pub(super) fn add_socket(&mut self, now: Instant) -> bool {
         self.sockets += 1;

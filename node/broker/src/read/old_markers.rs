@@ -59,6 +59,10 @@ impl OldMarker {
 }
 
 impl Replica {
+    pub(crate) fn has_old_markers(&self) -> bool {
+        (self.state.read().topics.get(MARKERS_TOPIC)).is_some_and(|topic| topic.records() > 0)
+    }
+
     /// Returns the markers that the hidden topic has for the two sides of a conversation.
     pub(crate) async fn old_markers(&self, topic: &str) -> Result<[Option<OldMarker>; 2], FetchError> {
         let mut missed = None;

@@ -24,7 +24,7 @@ use crate::{
     write::PublishResult,
 };
 
-/// How many calls of one connection read the log at once. Others wait, while sends and subscriptions pass them.
+/// How many pages, and how many searches, one connection reads at once. Others wait, while all other calls pass them.
 const MAX_LOG_READERS: usize = 8;
 /// A call that waits this long for its turn to read the log is declined, well before its caller gives up.
 const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(1);
@@ -33,7 +33,8 @@ const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(1);
 pub struct Calls {
     session: Session,
     account: Arc<Account>,
-    turns: Semaphore,
+    page_turns: Semaphore,
+    search_turns: Semaphore,
 }
 
 pub enum Served {
@@ -67,7 +68,8 @@ impl Session {
         Calls {
             session: self.clone(),
             account,
-            turns: Semaphore::new(MAX_LOG_READERS),
+            page_turns: Semaphore::new(MAX_LOG_READERS),
+            search_turns: Semaphore::new(MAX_LOG_READERS),
         }
     }
 }
@@ -99,7 +101,9 @@ impl Calls {
             Call::Removal(person) => {
                 Reply::Removal(Box::pin(self.session.last_removals(&[person])).await?.remove(0))
             }
-            Call::News(after) => Reply::News(Box::pin(self.session.changes_with_rows(after)).await?),
+            Call::News { after, with_rows } => {
+                Reply::News(Box::pin(self.session.changes_for_gateway(after, with_rows)).await?)
+            }
         }))
     }
 
@@ -142,17 +146,23 @@ impl Calls {
             .session
             .mark_read_in(&marks, created?)
             .await
-            .map_err(CallError::Other)?[0])
+            .map_err(|error| match error {
+                NotStored::Read(error) => error.into(),
+                error => CallError::Other(error),
+            })?[0])
     }
 
     fn replica(&self) -> Result<Arc<Replica>, AccessError> {
         Ok(self.session.broker.serving_replica()?)
     }
 
-    async fn turn_to_read(&self) -> Result<(SemaphorePermit<'_>, PageReservation), Declined> {
+    async fn turn_to_read<'a>(
+        &self,
+        turns: &'a Semaphore,
+    ) -> Result<(SemaphorePermit<'a>, PageReservation), Declined> {
         let waiting = async {
             Some((
-                self.turns.acquire().await.ok()?,
+                turns.acquire().await.ok()?,
                 self.account.reserve_answer_page(0).await,
             ))
         };

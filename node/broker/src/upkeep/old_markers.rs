@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 use wiber_protocol::{chat_op::PARTICIPANTS_FORMAT, conversation::MARKERS_TOPIC};
-use wiber_state::{Query, Start, Topic, mutant};
+use wiber_state::{Query, Start, mutant};
 
 use crate::{
     read::{
@@ -25,14 +25,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     loop {
         replica.await_period(PERIOD).await;
         while replica.log_format.current() >= PARTICIPANTS_FORMAT {
-            if replica
-                .state
-                .read()
-                .topics
-                .get(MARKERS_TOPIC)
-                .map_or(0, Topic::records)
-                == 0
-            {
+            if !replica.has_old_markers() {
                 return;
             }
             match move_some(&replica, &stamper).await {

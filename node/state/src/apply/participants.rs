@@ -109,7 +109,9 @@ impl State {
             change(topic, side);
             (before, topic.markers()[side])
         });
-        self.moved_markers.extend((offset > before).then(|| News {
+        // A marker in the hidden topic could be higher, and news must not go back.
+        let is_news = offset > before && self.old_marker(name, side).is_none();
+        self.moved_markers.extend(is_news.then(|| News {
             kind: NewsKind::Read,
             channel: name.to_string(),
             offset,

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A page is refused if it waits this long for the user's own earlier pages. The SDK would time out before the answer.
-const MAX_WAIT_FOR_OWN_PAGES: Duration = Duration::from_secs(3);
+const MAX_WAIT_FOR_OWN_PAGES: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenedBy {
@@ -111,7 +111,7 @@ impl Store {
             topic: topic.to_owned(),
             saved,
         };
-        self.call(call, &mut 0, Reply::opened).await
+        self.call(call, Instant::now(), &mut 0, Reply::opened).await
     }
 
     /// Reads a page of history. Fails if the offset in `start` comes from another `epoch` than the topic's current one.
@@ -176,11 +176,12 @@ impl Store {
         call: Call,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, Refusal> {
+        let began = Instant::now();
         let turn = timeout(MAX_WAIT_FOR_OWN_PAGES, user.account.page_turns.acquire()).await;
         let _turn =
             turn.map_err(|_| Refusal::too_fast(Cause::Reads, "a user's earlier pages are still being read"))?;
         let mut cost = 0;
-        let page = self.call(call, &mut cost, pick).await?;
+        let page = self.call(call, began, &mut cost, pick).await?;
         if let Some(until) = user.account.spend_cost(cost, Instant::now()) {
             let _held = user.connection.charge(wiber_protocol::calls::PAGE_BYTES);
             sleep_until(until).await;

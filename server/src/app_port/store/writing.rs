@@ -98,6 +98,7 @@ impl Store {
                 person,
                 position,
             },
+            Instant::now(),
             &mut 0,
             Reply::read,
         )

@@ -72,7 +72,7 @@ impl Calls {
         if !has_start {
             return Err(Declined::LostPosition.into());
         }
-        let _turn = self.turn_to_read().await?;
+        let _turn = self.turn_to_read(&self.page_turns).await?;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         let mut add = |stored: Committed| {
             bytes += published_bytes(&stored);
@@ -119,7 +119,7 @@ impl Calls {
         cost: &mut u64,
     ) -> Result<ListPage, CallError> {
         let replica = self.session.strong_replica().await?;
-        let _turn = self.turn_to_read().await?;
+        let _turn = self.turn_to_read(&self.page_turns).await?;
         let mut query = ConversationQuery::new(person);
         (query.after, query.limit) = (after, limit);
         let walk = |only_unread| {
@@ -134,8 +134,8 @@ impl Calls {
         let (mut listed, mut unread) = (walk(false), walk(true));
         let (topics, next_after) = listed.page(&query).await;
         let rows = summaries(&replica, &topics, cost).await?;
-        // Before the switch, each marker must be read from the log. So only the newest conversations count.
-        let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT;
+        // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
+        let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
         let mut unread_total = 0;
         for _ in 0..if has_rows { u64::MAX } else { MAX_CONVERSATIONS } {
             let Some((_, topic)) = unread.next().await.filter(|_| unread_total < MAX_UNREAD_TOTAL) else {

@@ -32,7 +32,7 @@ use crate::{
 
 /// A search for a message's first copy gives up at this cost: 10,000 short messages, or 10 MiB.
 const MAX_SEARCH_COST: u64 = 10_000;
-/// How often a message is checked against a newer state. The caller then learns that the outcome is open.
+/// How often a message is checked against a newer state. It is then declined for now.
 const MAX_ATTEMPTS: usize = 4;
 /// Before log format 7, the answer waits this long for the sender's marker.
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -106,7 +106,7 @@ impl Calls {
             }
             return Ok(Served::Sent(named, result));
         }
-        Err(CallError::Other(NotStored::Unconfirmed))
+        Err(Declined::Overloaded.into())
     }
 
     async fn check(
@@ -175,7 +175,7 @@ impl Calls {
             if new.user.is_some_and(|allowance| !allowance.may_search) {
                 return Err(Declined::NeedsSearch.into());
             }
-            let _turn = self.turn_to_read().await?;
+            let _turn = self.turn_to_read(&self.search_turns).await?;
             let mut query = extent.query(
                 Start::At(sent.start.max(extent.log_start_offset)),
                 MAX_SEARCH_COST + 1,

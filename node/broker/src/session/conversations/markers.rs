@@ -8,6 +8,7 @@ use wiber_protocol::{
 
 use super::hidden::{MAX_WRITE_ATTEMPTS, NotStored};
 use crate::{
+    read::fetch::FetchError,
     replica::Replica,
     session::{AccessError, Session},
 };
@@ -80,10 +81,12 @@ impl Session {
         }));
         let (outcomes, mut offsets) = (self.commit_change(replica, records).await?, vec![0; marks.len()]);
         for ((at, _), outcome) in order.iter().zip(&outcomes[adoptions..]) {
-            let PublishOutcome::Chat(ChatOutcome::Read(offset)) = outcome else {
-                return Err(NotStored::Unconfirmed);
+            offsets[*at] = match outcome {
+                PublishOutcome::Chat(ChatOutcome::Read(offset)) => *offset,
+                // The topic has been replaced.
+                PublishOutcome::Chat(_) => return Err(FetchError::OutOfRange { start: 1, end: 0 }.into()),
+                _ => return Err(NotStored::Unconfirmed),
             };
-            offsets[*at] = *offset;
         }
         Ok(offsets)
     }

@@ -26,7 +26,6 @@ impl Session {
     /// is `None`, returns only the current position.
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
         let changes = self.changes(after).await?;
-        self.refuse_old_gateway()?;
         Ok(NewsPage {
             news: changes.news.into_iter().map(|(news, _)| news).collect(),
             lost: changes.lost,
@@ -35,8 +34,12 @@ impl Session {
         })
     }
 
-    /// Like [`Self::news`], and also describes the changed conversations.
-    pub(crate) async fn changes_with_rows(&self, after: Option<NewsPosition>) -> Result<Changes, ReadError> {
+    /// Like [`Self::news`], and also names new queues. `with_rows` describes the changed conversations.
+    pub(crate) async fn changes_for_gateway(
+        &self,
+        after: Option<NewsPosition>,
+        with_rows: bool,
+    ) -> Result<Changes, ReadError> {
         let mut changes = self.changes(after).await?;
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
         let names: BTreeSet<_> = changes.news.iter().map(|(news, _)| &*news.channel).collect();
@@ -48,7 +51,7 @@ impl Session {
             }
             names
                 .into_iter()
-                .filter(|topic| !state.is_queue(topic))
+                .filter(|topic| with_rows && !state.is_queue(topic))
                 .map(Into::into)
                 .collect()
         };
