@@ -129,7 +129,7 @@ impl Calls {
             }
         }
         match &new.seen {
-            Some(seen) => self.search(replica, new, seen, cost).await,
+            Some(seen) => self.search(replica, new, seen, has_rows, cost).await,
             None => Ok(Checked::New(None)),
         }
     }
@@ -139,6 +139,7 @@ impl Calls {
         replica: &Replica,
         new: &NewMessage,
         position: &Position,
+        has_rows: bool,
         cost: &mut u64,
     ) -> Result<Checked, CallError> {
         let (extent, mut sent, searched_ms, remembered) = {
@@ -168,8 +169,9 @@ impl Calls {
             searched_ms,
         };
         sent.start = sent.start.max(position.offset + 1);
-        if matches!(remembered, Some(Whereabouts::Stored { .. })) {
-            // `apply` answers from the dedup window, even if the first copy is deleted.
+        if has_rows && matches!(remembered, Some(Whereabouts::Stored { .. })) {
+            // `apply` answers from the dedup window, even if the first copy is deleted. Before log format 7, it would
+            // store the message again if the id left the window meanwhile.
             (seen.searched, seen.searched_ms) = (0, 0);
         } else if !sent.is_empty() && !mutant::is_broken(Mutant::RepeatNotSearched) {
             if new.user.is_some_and(|allowance| !allowance.may_search) {
