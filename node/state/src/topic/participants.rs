@@ -117,8 +117,6 @@ impl Topic {
     pub fn offsets_sent_by(&self, side: Option<usize>) -> Range<u64> {
         match self.participants.as_ref().zip(side) {
             Some((all, side)) => all.rows[side].first_sent..all.rows[side].last_sent + 1,
-            // The messages of a deleted conversation do not count, as in the dedup window.
-            None if side.is_some() && self.generation() > 0 => self.log_start_offset..self.high_watermark + 1,
             None => 1..self.high_watermark + 1,
         }
     }
@@ -134,7 +132,7 @@ impl Topic {
 
     fn participants_mut(&mut self) -> &mut Participants {
         // Either person may have sent the messages from before the rows.
-        let earlier = self.offsets_sent_by(Some(0));
+        let earlier = self.offsets_sent_by(None);
         self.participants.get_or_insert_with(|| {
             let mut all = Box::<Participants>::default();
             for row in all.rows.iter_mut().filter(|_| !earlier.is_empty()) {
@@ -142,6 +140,15 @@ impl Topic {
             }
             all
         })
+    }
+
+    /// Like [`Self::undelete`]. A conversation begins with empty rows, because its deleted messages do not count as sent,
+    /// as in the dedup window. Later, they could not be told from purged ones.
+    pub(crate) fn undelete_in_format(&mut self, name: &str, format: Format) {
+        if !self.exists() && format.at_least(PARTICIPANTS_FORMAT) && people_of(name).is_some() {
+            self.participants = Some(Box::default());
+        }
+        self.undelete();
     }
 
     /// Like [`Self::add`]. From log format 7 on, a conversation also notes the sender, and whether the message is quiet.
