@@ -68,6 +68,8 @@ impl Client {
         }
         let id = message.id.clone();
         let judge = |reply, may_be_stored| match reply {
+            // The search for an earlier copy has met a damaged log, which another node need not have.
+            Reply::Line(line) if line.starts_with("ERR cannot_read") => self.inner.judge_failure(&line),
             Reply::Line(line) => self.inner.judge_attempt(&id, None, &line, may_be_stored).map(Ok),
             _ => Outcome::Done(Err(wrong_reply())),
         };
