@@ -275,6 +275,15 @@ counts! {
     RivalReplaced "pairs: job replaced before its start",
     CancelledExtended "pairs: cancelled handler keeps its name, key and place",
     LateExtension "pairs: handler runs on after its timeout",
+    ChatSent "chat: message is at its acknowledged offset",
+    ChatRepeatFound "chat: late repeat found in the log",
+    ChatOutdated "chat: outdated search refused",
+    ChatPositionLost "chat: refused position is deleted or past the end",
+    ChatRead "chat: answered marker follows from the log",
+    ChatHistory "chat: history follows from the log",
+    ChatListed "chat: list follows from the log",
+    ChatAdopted "chat: marker of format 6 moved into its row",
+    ChatDeleted "chat: conversation deleted",
     LibraryPublished "library: publish result matches the log",
     LibraryAcked "library: acknowledged in a group",
     LibraryOrdered "library: subscription by time of origin",
@@ -316,12 +325,17 @@ impl Counters {
         }
     }
 
-    /// Returns the names of the counters that are zero. With a `scenario` (`steps` or `pairs`), checks only that
+    /// Returns the names of the counters that are zero. With a `scenario` (such as `steps`), checks only that
     /// scenario's counters. With `None`, checks all the others.
     pub fn zero_counter_names(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())
-            .filter(|text| ["steps", "pairs"].into_iter().find(|name| text.starts_with(name)) == scenario)
+            .filter(|text| {
+                ["steps", "pairs", "chat"]
+                    .into_iter()
+                    .find(|name| text.starts_with(name))
+                    == scenario
+            })
             .collect()
     }
 }

@@ -49,6 +49,9 @@ struct Args {
     /// Test job features in all pairwise combinations, instead of running the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue"])]
     pairs: bool,
+    /// Let people talk in conversations, instead of running the other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs"])]
+    chat: bool,
     /// Break this guarantee on purpose, to confirm that a check fails. Some of these bugs show up only in a specific
     /// scenario or test
     #[arg(long, value_parser = wiber_sim::mutants::parser())]
@@ -81,6 +84,7 @@ impl Args {
             _ if self.steps => " --steps",
             _ if self.restore_queue => " --restore-queue",
             _ if self.pairs => " --pairs",
+            _ if self.chat => " --chat",
             _ => "",
         }
     }
@@ -95,6 +99,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::full_queue(plan)
     } else if args.steps {
         run::steps(plan)
+    } else if args.chat {
+        run::chat(plan)
     } else if args.pairs {
         run::pairs(plan)
     } else if args.restore_queue {

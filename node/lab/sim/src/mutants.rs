@@ -186,6 +186,21 @@ fn exposing_pairs(mutant: Mutant) -> Option<&'static [Pair]> {
     })
 }
 
+/// Returns the faults that reveal a mutant while people talk.
+fn exposing_chat_faults(mutant: Mutant) -> Option<&'static [Fault]> {
+    Some(match mutant {
+        Mutant::MarkerMovesBack
+        | Mutant::SendIgnoresSeen
+        | Mutant::QuietCountsAsUnread
+        | Mutant::RepeatNotSearched
+        | Mutant::AdoptionLosesMarker => &[Fault::Reset],
+        Mutant::ParticipantsNotSaved => &[Fault::Crash],
+        Mutant::OutdatedSearchTrusted => &[Fault::Pause, Fault::SlowDisk],
+        Mutant::ReadJoinsRunningRound => &[Fault::Noise],
+        _ => return None,
+    })
+}
+
 /// Chooses settings that exercise the guarantee that `mutant` breaks, so that one of the first seeds detects the bug.
 pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) {
     if let Some(pairs) = exposing_pairs(mutant).filter(|_| !settings.pairs.is_empty()) {
@@ -194,7 +209,8 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         (settings.faults, settings.nodes) = (vec![Fault::Reset], 3);
         return;
     }
-    let Some((faults, fault_pause_ms)) = exposing_faults(mutant) else {
+    let of_chat = exposing_chat_faults(mutant).map(|faults| (faults, 1_500));
+    let Some((faults, fault_pause_ms)) = exposing_faults(mutant).or(of_chat) else {
         return;
     };
     let needs_format_2 = needs_format_2(mutant);
@@ -206,6 +222,7 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         has_priorities: false,
         tasks: None,
         steps: None,
+        chat: None,
         pairs: Vec::new(),
         max_ended_jobs: LimitsEntry::default().max_ended_jobs,
         nodes: 3,
@@ -221,6 +238,10 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         switches_after: None,
         interrupts_cleaning: false,
     };
+    if of_chat.is_some() {
+        settings.use_chat(Sweeps::Usual);
+        settings.window.ids = 20;
+    }
     choose_workload(mutant, settings);
 }
 
@@ -246,6 +267,10 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         | Mutant::StepsOutliveJob => {
             settings.use_steps(Sweeps::Usual);
             settings.max_ended_jobs = 20;
+        }
+        Mutant::AdoptionLosesMarker => {
+            settings.first_log_format = wiber_protocol::conversation::MARKERS_FORMAT;
+            settings.switches_after = Some(Duration::from_secs(1));
         }
         Mutant::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
         Mutant::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),

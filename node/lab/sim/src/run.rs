@@ -103,6 +103,15 @@ pub fn pairs(plan: Plan) -> Outcome {
     })
 }
 
+/// Like [`run`], with people who talk in conversations.
+pub fn chat(plan: Plan) -> Outcome {
+    in_own_thread(move || {
+        run_with(Settings::with_chat(plan.seed), plan, async |world| {
+            run_full_simulation(world).await;
+        })
+    })
+}
+
 /// Simulates restoring a queue from a backup, like `wiber restore --topic`.
 pub fn restore_queue(plan: Plan) -> Outcome {
     in_own_thread(move || {
@@ -267,7 +276,7 @@ fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> O
         let _inside = runtime.enter();
         World::new(settings, plan.seed, plan.broken, plan.is_kept)
     };
-    if world.settings().steps == Some(Sweeps::Tiny) {
+    if world.settings().steps.or(world.settings().chat) == Some(Sweeps::Tiny) {
         mutant::use_tiny_steps();
     }
     let _printed = plan.is_kept.then(|| crate::printed::install(&world));
@@ -347,6 +356,7 @@ async fn run_full_simulation(world: &World) {
         _ if world.settings().tasks.is_some() => Clients::start_tasks(&cluster),
         _ if !world.settings().pairs.is_empty() => Clients::start_pairs(&cluster),
         _ if world.settings().steps.is_some() => Clients::start_steps(&cluster),
+        _ if world.settings().chat.is_some() => Clients::start_chat(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };

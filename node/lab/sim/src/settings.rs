@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use wiber_protocol::{
     config::{LimitsEntry, Retention},
+    conversation::MARKERS_FORMAT,
     job::JOBS_FORMAT,
     upkeep::NEWEST_LOG_FORMAT,
 };
@@ -41,7 +42,7 @@ pub(crate) enum Tasks {
 }
 
 /// How much of a long operation, such as a large deletion, one log entry does. Applies to simulations whose jobs have
-/// steps and child jobs.
+/// steps and child jobs, and to those with people who talk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweeps {
     Usual,
@@ -88,6 +89,8 @@ pub(crate) struct Settings {
     pub steps: Option<Sweeps>,
     /// The pairs of features to test together. If there are any, their clients run instead of the clients for `steps`.
     pub pairs: Vec<Pair>,
+    /// If set, people who talk replace most other clients.
+    pub chat: Option<Sweeps>,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of log cleaning, which copies records that are still needed out of old
     /// entries.
@@ -161,6 +164,24 @@ impl Settings {
         // repetition, so that each pair is tested with all three choices.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
+    }
+
+    /// Returns the settings of a simulation with `--chat`. Of five seeds, two begin in the newest log format, two switch
+    /// to it from format 6, and one stays in format 6.
+    pub(crate) fn with_chat(seed: u64) -> Self {
+        let (mut settings, dice) = (Self::without_nats(seed), Dice::new(seed, "chat settings", 0));
+        settings.use_chat(dice.pick(&[Sweeps::Usual, Sweeps::Tiny]));
+        settings.window.ids = dice.pick(&[20, 60, 300]);
+        settings.window.age_ms = dice.pick(&[500, 2_000, 60_000]);
+        if !matches!(seed % 5, 0 | 2) {
+            settings.first_log_format = MARKERS_FORMAT;
+            settings.switches_after = (seed % 5 < 4).then(|| dice.duration_between(500, 7_000));
+        }
+        settings
+    }
+
+    pub(crate) fn use_chat(&mut self, sweeps: Sweeps) {
+        (self.chat, self.format_2_after, self.first_log_format) = (Some(sweeps), None, NEWEST_LOG_FORMAT);
     }
 
     /// Chooses one of three cases by `turn`: the log begins in the newest format, switches from format 5 to the newest
@@ -275,6 +296,7 @@ impl Settings {
             has_priorities: false,
             tasks: None,
             steps: None,
+            chat: None,
             pairs: Vec::new(),
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),

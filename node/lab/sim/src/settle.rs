@@ -29,7 +29,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     let has_tasks = world.settings().tasks.is_some();
     let has_steps = world.settings().steps.is_some();
     let has_jobs = has_queues || has_steps || has_tasks || world.settings().workers_after.is_some();
-    if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs) {
+    let has_chat = world.settings().chat.is_some();
+    if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs || has_chat) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
     if world.settings().nats == Some(Nats::Shop) {
@@ -130,6 +131,9 @@ async fn wait_until_settled(cluster: &Cluster) -> Result<(), String> {
             path.display()
         ));
     }
+    timeout(PROGRESS_TIMEOUT, until(|| !world.oracle().has_markers_to_adopt()))
+        .await
+        .map_err(|_| "read markers stay in the hidden topic after the switch")?;
     let groups_are_done = || {
         cluster.run_oracle_checks();
         world.oracle().groups_are_done()

@@ -28,6 +28,9 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
     CHAT_TOPIC,
 ];
 
+/// Where the people of `--chat` talk. One of them also writes to herself.
+pub(crate) const CONVERSATIONS: [&str; 4] = ["dm:eve:max", "dm:eve:zoe", "dm:max:zoe", "dm:eve:eve"];
+
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
 /// Two queues. The first is declared as a queue, and the second starts as a plain topic and is converted.

@@ -8,6 +8,7 @@
 //! - Once a call has succeeded, no other attempt of that call takes effect.
 
 mod calls;
+mod chat;
 mod member;
 mod outside;
 mod publisher;
@@ -27,6 +28,7 @@ use wiber_client::{Client, ClientOptions};
 use self::outside::SimulatedOutside;
 use super::{Clients, PATTERNS, TOPICS};
 use crate::{
+    cluster::Cluster,
     dice::Dice,
     world::{
         World,
@@ -84,6 +86,7 @@ impl Clients {
         settings.nats.is_none()
             && settings.tasks.is_none()
             && settings.steps.is_none()
+            && settings.chat.is_none()
             && settings.workers_after.or(settings.queues_after).is_none()
             && self.dice("servers", 0).permille(400)
     }
@@ -91,6 +94,13 @@ impl Clients {
     /// Returns a new instance of the client library.
     pub(crate) fn library_client(&self, kind: &str, number: u64) -> Client {
         self.program(kind, number).client
+    }
+
+    /// Returns an instance of the client library whose connections do not break at random.
+    pub fn steady_client(cluster: &Cluster) -> Client {
+        let clients = Self::without_tasks(cluster, 0);
+        clients.winding_down.store(true, Relaxed);
+        clients.library_client("steady", 0)
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {

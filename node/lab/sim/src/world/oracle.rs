@@ -4,6 +4,7 @@
 //! publish must get a higher offset, and every later strong read must reach the highest offset that a client knew.
 //! [`short`] checks some of the operations again, with the library `stateright`.
 
+pub(crate) mod chat;
 mod clocks;
 mod groups;
 mod log;
@@ -139,6 +140,7 @@ struct Inner {
     revocations: revocations::Revocations,
     tasks: tasks::Tasks,
     steps: steps::StepOracle,
+    chat: chat::Chat,
     window: Window,
     /// The `id_expired` answers that the oracle has not confirmed yet. Each item is the client that got the answer, the
     /// topic and the id.

@@ -4,11 +4,15 @@
 //! request, and at most the highest one requested.
 //!
 //! Two smaller runs test races: marking as read during a deletion, and removing the same user several times at once.
+//!
+//! The markers here are those of log format 6, in the hidden topic. [`crate::chat`] tests the rows of format 7.
 
 use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::{line::ConversationReply, people::PeopleReply, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::{
+    conversation::MARKERS_FORMAT, line::ConversationReply, people::PeopleReply, upkeep::NEWEST_LOG_FORMAT,
+};
 use wiber_sim::{clients::Wire, cluster::Cluster, run::with_healthy_cluster};
 use wiber_state::mutant::{Mutant, set_active_mutant};
 
@@ -20,7 +24,7 @@ struct Oracle {
     confirmed: Cell<u64>,
 }
 
-async fn ask(cluster: &Cluster, node: usize, command: &str) -> Option<String> {
+pub(crate) async fn ask(cluster: &Cluster, node: usize, command: &str) -> Option<String> {
     let mut wire = Wire::connect(cluster, node)?;
     wire.send(command).await?;
     wire.read_line(Duration::from_secs(7)).await
@@ -56,7 +60,7 @@ async fn run_device(cluster: &Cluster, node: usize, oracle: &Oracle) {
     }
 }
 
-async fn switch_format(cluster: &Cluster) {
+pub(crate) async fn switch_format(cluster: &Cluster, format: u32) {
     let leader = cluster
         .hosts
         .iter()
@@ -64,7 +68,7 @@ async fn switch_format(cluster: &Cluster) {
         .and_then(|host| host.replica());
     let switched = leader
         .expect("a leader")
-        .switch_format(NEWEST_LOG_FORMAT, "switch-format")
+        .switch_format(format, "switch-format")
         .await;
     switched.expect("all nodes know the format");
 }
@@ -79,7 +83,7 @@ fn failure_of_markers(seed: u64, mutant: Option<Mutant>) -> Option<String> {
                     .is_some_and(|line| line.starts_with("OK "))
             );
         }
-        switch_format(cluster).await;
+        switch_format(cluster, MARKERS_FORMAT).await;
         let oracle = Oracle::default();
         let cuts = async {
             for (node, from) in [(0, 100), (1, 150), (2, 200)] {
@@ -115,7 +119,7 @@ fn a_marker_without_its_condition_is_detected() {
 fn failure_of_deletions(seed: u64, mutant: Option<Mutant>) -> Option<String> {
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {
         set_active_mutant(mutant);
-        switch_format(cluster).await;
+        switch_format(cluster, MARKERS_FORMAT).await;
         for round in 0..40 {
             ask(cluster, 0, "PUB dm:ada:bob hi").await;
             let deletion = async {
@@ -151,7 +155,7 @@ fn no_marker_outlives_its_conversation() {
 fn failure_of_removals(seed: u64, mutant: Option<Mutant>) -> Option<String> {
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {
         set_active_mutant(mutant);
-        switch_format(cluster).await;
+        switch_format(cluster, NEWEST_LOG_FORMAT).await;
         let confirmed = Cell::new(0);
         let operator = async |node| {
             for command in ["REMOVE ada", "REMOVED ada"].repeat(60) {

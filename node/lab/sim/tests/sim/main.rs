@@ -1,6 +1,7 @@
 //! Tests that run simulated clusters with chosen settings, and tests of the simulator itself.
 
 mod assertions;
+mod chat;
 mod conversations;
 mod costs;
 mod cuts;

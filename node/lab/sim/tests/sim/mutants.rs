@@ -480,3 +480,8 @@ fn a_key_that_stays_locked_is_detected() {
 fn a_record_in_no_schedule_is_detected() {
     assert_detected_as(Mutant::Breaks(Invariant::Schedules), "schedules differ");
 }
+
+#[test]
+fn a_repeat_through_a_node_that_is_behind_is_detected() {
+    assert_detected_as(Mutant::OutdatedSearchTrusted, "is stored twice");
+}

@@ -6,9 +6,15 @@ use std::{sync::Arc, time::Duration};
 use serde_json::json;
 use tokio::time::Instant;
 use wiber_broker::{
+    Served,
     budget::output::Account,
+    platform::runtime,
     read::render::WriteRecord,
     rights::{Rights, User},
+};
+use wiber_protocol::{
+    calls::{Call, Listable, NewMessage, Position, Reply, Start},
+    chat_op::PARTICIPANTS_FORMAT,
 };
 use wiber_sim::{clients::Wire, run::with_healthy_cluster};
 
@@ -83,6 +89,90 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
         switched.expect("the node knows the format");
         assert_eq!(session.mark_read(&[mark("dm:b:zoe")]).await.ok(), Some(vec![1]));
         assert!(session.mark_read(&[mark("dm:a:zoe")]).await.is_err());
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+/// Returns a call of each kind but `List`, which leaves conversations out and refuses nobody.
+fn calls_of_ada() -> [Call; 6] {
+    let (topic, person) = (|| "dm:ada:bob".to_owned(), || "ada".to_owned());
+    [
+        Call::Send(NewMessage {
+            topic: topic(),
+            person: person(),
+            id: "a".into(),
+            body: "hi".into(),
+            seen: Some(Position::default()),
+            ..NewMessage::default()
+        }),
+        Call::Read {
+            topic: topic(),
+            person: person(),
+            position: Position::default(),
+        },
+        Call::Open {
+            topic: topic(),
+            saved: None,
+        },
+        Call::History {
+            topic: topic(),
+            start: Start::Newest,
+            epoch: String::new(),
+            limit: 1,
+        },
+        Call::Removal(person()),
+        Call::News {
+            after: None,
+            with_rows: true,
+        },
+    ]
+}
+
+#[test]
+fn a_login_without_the_right_is_refused_each_kind_of_call() {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        crate::conversations::switch_format(cluster, PARTICIPANTS_FORMAT).await;
+        for (publish, subscribe) in [(">", ">"), (">", "other"), ("other", ">"), ("other", "other")] {
+            let entry =
+                json!({ "name": "app", "password_hash": "", "publish": [publish], "subscribe": [subscribe] });
+            let user = User::new(&serde_json::from_value(entry).expect("a user")).expect("valid patterns");
+            let session = cluster
+                .network
+                .session(0, Rights::Of(Arc::new(user)))
+                .expect("a running node");
+            let process: Arc<dyn runtime::Process> = cluster.hosts[0].process().expect("a running node");
+            let checks = runtime::spawn_in(&process, async move {
+                let (calls, may_read) = (
+                    session.calls(Account::open(session.output_budget())),
+                    subscribe == ">",
+                );
+                for call in calls_of_ada() {
+                    let is_allowed = may_read && (publish == ">" || !matches!(call, Call::Send(_)));
+                    let error = calls.serve(call.clone(), &mut 0).await.err();
+                    let is_forbidden = error
+                        .as_ref()
+                        .map(|error| format!("{error:?}").contains("Forbidden"));
+                    assert_eq!(is_forbidden, (!is_allowed).then_some(true), "{call:?}: {error:?}");
+                }
+                let list = Call::List {
+                    person: "bob".into(),
+                    after: None,
+                    limit: 9,
+                    listable: Listable {
+                        has_sorted: true,
+                        ..Listable::default()
+                    },
+                };
+                let Ok(Served::Reply(Reply::List(page))) = calls.serve(list, &mut 0).await else {
+                    panic!("no list");
+                };
+                assert_eq!(
+                    (page.rows.len(), page.unread_total),
+                    (may_read.into(), may_read.into())
+                );
+            });
+            checks.await.expect("the checks pass");
+        }
     });
     assert_eq!(outcome.failure, None);
 }

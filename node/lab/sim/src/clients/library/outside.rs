@@ -18,6 +18,8 @@ use crate::{clients::Clients, count::Count, dice::Dice};
 pub(super) struct SimulatedOutside {
     clients: Clients,
     dice: Dice,
+    /// If set, all other hosts refuse the connection.
+    pub only_host: Option<usize>,
 }
 
 impl SimulatedOutside {
@@ -25,6 +27,7 @@ impl SimulatedOutside {
         Self {
             clients: clients.clone(),
             dice,
+            only_host: None,
         }
     }
 
@@ -33,6 +36,9 @@ impl SimulatedOutside {
         let host = cluster.hosts.iter().position(|host| host.name == node.id);
         let host = host.ok_or(io::ErrorKind::NotFound)?;
         sleep(self.dice.duration_between(0, 5)).await;
+        if self.only_host.is_some_and(|only| only != host) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         if cluster.network.is_silent(host) {
             // A host without power does not answer, so the connection attempt never ends.
             return std::future::pending().await;

@@ -293,6 +293,7 @@ impl Oracle {
             // entry that deletes them is applied. So a node that started from a snapshot would differ from the model.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
+                inner.chat.compare(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
             {
                 inner.window.compare(world, who, &state.ids.window);

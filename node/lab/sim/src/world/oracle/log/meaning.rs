@@ -129,6 +129,7 @@ impl Inner {
         if self.reference.log_format() >= 3 {
             self.audit(world, stored.index);
             self.shop.audit(world, &self.reference);
+            self.chat.end_entry(stored.index, &self.reference);
         }
         Ok(())
     }
@@ -151,12 +152,13 @@ impl Inner {
             {
                 continue;
             }
-            // This model leaves out the records of queues, which are checked separately. It also leaves out the jobs'
-            // hidden records (`note`), which readers must never see. Both kinds still use up Lamport times.
+            // This model leaves out the records of queues and people, which are checked separately. It also leaves out
+            // the jobs' hidden records (`note`), which readers must never see. All of them still use up Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::is_task_record(&records[0])
                 || steps::is_flow_record(&records[0])
                 || records[0].extras().note().is_some()
+                || self.apply_to_chat(world, at.index, &records[0], own[0])
             {
                 for (record, outcome) in records.iter().zip(own) {
                     if matches!(outcome, PublishOutcome::Published { .. }) {
