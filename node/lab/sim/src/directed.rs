@@ -62,6 +62,10 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
         network.block(other.index, old.index);
     }
     becomes_true_within(200, || others.iter().all(|other| last_index(other) > before)).await;
+    // The checks after the fault phase need a stable leader.
+    if old.hurry.load(Relaxed) {
+        return network.unblock_all();
+    }
     for other in &others {
         network.block(old.index, other.index);
     }
