@@ -22,6 +22,7 @@ const ALERT_US: u64 = 10_000_000;
 pub(crate) struct RunningTime(Mutex<LastBeat>);
 
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_field_names, reason = "the names end in their unit")]
 struct LastBeat {
     /// When [`RunningTime::beat`] was last called, by the monotonic clock.
     at_us: u64,

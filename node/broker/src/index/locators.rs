@@ -29,13 +29,15 @@ const SUFFIX: &str = ".locator.tmp";
 /// reads.
 const MAX_OPEN_FILES: usize = 32;
 
+type OpenFile = (Arc<Locator>, Arc<dyn DiskFile>);
+
 /// The headers of the usable locator files. A locator file stores the positions of the records in one or more index
 /// segments, or in part of one if the segment was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
     /// Locked before `by_first_index`.
-    open_files: Mutex<Vec<(Arc<Locator>, Arc<dyn DiskFile>)>>,
+    open_files: Mutex<Vec<OpenFile>>,
     /// Set when a reader needed a locator file for a completed index segment, and there was none. The background task
     /// that writes these files then runs sooner.
     pub is_missed: AtomicBool,

@@ -51,7 +51,7 @@ impl Replica {
                 .map(|first| first.offset);
             match (page.into_iter().rev().try_for_each(&mut *visit), oldest) {
                 (ControlFlow::Continue(()), Some(oldest)) => {
-                    (query.end, query.limit) = (oldest, query.limit - count)
+                    (query.end, query.limit) = (oldest, query.limit - count);
                 }
                 _ => break,
             }

@@ -81,7 +81,6 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
         ..EntrySummary::default()
     };
     let payload = entry.payload();
-    let cut = |last_index| ("cut", Some(format!("deletes the log up to entry {last_index}")));
     let (kind, detail) = match entry.kind {
         EntryKind::Blank => ("blank", Some("a new leader begins its term".to_owned())),
         EntryKind::Records => {
@@ -126,55 +125,64 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                 Some(format!("the members are {}", names.join(", "))),
             )
         }
-        EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
-        EntryKind::Upkeep => match Upkeep::decode(payload)? {
-            Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
-            Upkeep::MaxEndedJobs(_) => ("limits", Some("sets the limit of ended jobs".to_owned())),
-            Upkeep::Policy(_) => (
-                "limits",
-                Some("sets the retention and the largest message".to_owned()),
-            ),
-            Upkeep::Format(format, _) => (
-                "limits",
-                Some(format!("switches to log format {format} and sets the limits")),
-            ),
-            Upkeep::Expire { last_index } => (
-                "expire",
-                Some(format!("retention deletes records up to entry {last_index}")),
-            ),
-            Upkeep::Gap(_) => (
-                "expire",
-                Some("counts the time since the restored backup".to_owned()),
-            ),
-            Upkeep::Chunk(chunk) => {
-                summary.records = chunk.records.len() as u64;
-                let (first, last) = (chunk.first_index, chunk.last_index);
-                (
-                    "chunk",
-                    Some(format!("copies the live records of entries {first} to {last}")),
-                )
-            }
-            Upkeep::Erase => (
-                "cut",
-                Some("asks cleaning to delete the log up to here".to_owned()),
-            ),
-            Upkeep::CancelErase => ("cut", Some("cancels `wiber clean`".to_owned())),
-            Upkeep::FreeDone => (
-                "cut",
-                Some("deletes done jobs early, because a disk is nearly full".to_owned()),
-            ),
-            Upkeep::Seal => (
-                "cut",
-                Some("ends a step in which the log can be deleted".to_owned()),
-            ),
-            Upkeep::Cut { last_index } => cut(last_index),
-        },
+        EntryKind::Cut => describe_cut(Cut::decode(payload)?.last_index),
+        EntryKind::Upkeep => describe_upkeep(Upkeep::decode(payload)?, &mut summary),
     };
     Ok(EntrySummary {
         kind: kind.to_owned(),
         detail,
         ..summary
     })
+}
+
+fn describe_cut(last_index: u64) -> (&'static str, Option<String>) {
+    ("cut", Some(format!("deletes the log up to entry {last_index}")))
+}
+
+/// Returns the entry's kind and its detail. A chunk also sets the number of records in `summary`.
+fn describe_upkeep(upkeep: Upkeep, summary: &mut EntrySummary) -> (&'static str, Option<String>) {
+    match upkeep {
+        Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
+        Upkeep::MaxEndedJobs(_) => ("limits", Some("sets the limit of ended jobs".to_owned())),
+        Upkeep::Policy(_) => (
+            "limits",
+            Some("sets the retention and the largest message".to_owned()),
+        ),
+        Upkeep::Format(format, _) => (
+            "limits",
+            Some(format!("switches to log format {format} and sets the limits")),
+        ),
+        Upkeep::Expire { last_index } => (
+            "expire",
+            Some(format!("retention deletes records up to entry {last_index}")),
+        ),
+        Upkeep::Gap(_) => (
+            "expire",
+            Some("counts the time since the restored backup".to_owned()),
+        ),
+        Upkeep::Chunk(chunk) => {
+            summary.records = chunk.records.len() as u64;
+            let (first, last) = (chunk.first_index, chunk.last_index);
+            (
+                "chunk",
+                Some(format!("copies the live records of entries {first} to {last}")),
+            )
+        }
+        Upkeep::Erase => (
+            "cut",
+            Some("asks cleaning to delete the log up to here".to_owned()),
+        ),
+        Upkeep::CancelErase => ("cut", Some("cancels `wiber clean`".to_owned())),
+        Upkeep::FreeDone => (
+            "cut",
+            Some("deletes done jobs early, because a disk is nearly full".to_owned()),
+        ),
+        Upkeep::Seal => (
+            "cut",
+            Some("ends a step in which the log can be deleted".to_owned()),
+        ),
+        Upkeep::Cut { last_index } => describe_cut(last_index),
+    }
 }
 
 #[cfg(test)]

@@ -117,6 +117,7 @@ impl TraceRateLimits {
 
 /// Limits the number of events per second.
 #[derive(Debug)]
+#[expect(clippy::struct_field_names, reason = "the names end in their unit")]
 struct RateLimiter {
     interval_us: u64,
     /// After an idle period, the limiter grants this much time's worth of permits at once.
