@@ -1,8 +1,8 @@
 //! Publishing: combines the records of publishers into log entries, and returns each publisher's result.
 //!
 //! On the leader, the [`Batcher`] combines submissions into batches and proposes them. On a follower, the [`Forwarder`]
-//! sends batches to the leader. No timer delays a batch. The submissions that arrive while earlier batches are written
-//! to disk form the next batch.
+//! sends batches to the leader. The submissions that arrive while earlier batches are written to disk form the next
+//! batch. No timer delays a batch, unless it has only a few read markers.
 //!
 //! The records of one submitter keep their order, because they all pass through the same queues.
 
@@ -12,6 +12,7 @@ mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
 pub(crate) mod log_format;
+mod marker_waits;
 pub(crate) mod purpose;
 mod results;
 mod stamp;
@@ -30,6 +31,8 @@ use wiber_protocol::{
     work_op::WorkAction,
 };
 use wiber_state::Command;
+
+use self::marker_waits::Contents;
 
 pub(crate) use batcher::Batcher;
 pub(crate) use forwarder::Forwarder;
@@ -195,6 +198,15 @@ impl PendingBatch {
 
     fn is_empty(&self) -> bool {
         self.submissions.is_empty()
+    }
+
+    fn contents(&self) -> Contents {
+        let is_marker = |record| matches!(Command::classify(record), Command::Mark(_));
+        if self.records.iter().all(is_marker) {
+            Contents::Markers(self.records.len())
+        } else {
+            Contents::Other
+        }
     }
 
     /// Returns the approximate size of the records in the log, in bytes.

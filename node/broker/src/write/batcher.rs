@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Semaphore, mpsc, watch},
-    time::Instant,
+    time::{Instant, timeout_at},
 };
 use wiber_protocol::entry::EntryKind;
 use wiber_storage::{Log, UNFLUSHED_BYTES};
@@ -21,6 +21,7 @@ use crate::{
         advances::AdvanceRequests,
         disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES},
         log_format::{LogFormat, NewTopics},
+        marker_waits::MarkerWaits,
         purpose,
         results::LargeResultTimers,
     },
@@ -49,6 +50,7 @@ struct SubmissionQueues {
     own: mpsc::Receiver<Submission>,
     of_followers: mpsc::Receiver<Submission>,
     followers_first: bool,
+    marker_waits: MarkerWaits,
 }
 
 impl SubmissionQueues {
@@ -74,6 +76,15 @@ impl SubmissionQueues {
             Some(submission) = self.own.recv() => Some(submission),
             else => None,
         }
+    }
+
+    /// Returns a further submission for `batch`. Waits for one only if that is worthwhile for a few read markers.
+    async fn next_for(&mut self, batch: &PendingBatch) -> Option<Submission> {
+        if let Some(submission) = self.try_next() {
+            return Some(submission);
+        }
+        let until = self.marker_waits.deadline(batch.contents(), Instant::now())?;
+        timeout_at(until, self.next()).await.ok().flatten()
     }
 }
 
@@ -114,6 +125,7 @@ impl Batcher {
             own,
             of_followers,
             followers_first: false,
+            marker_waits: MarkerWaits::default(),
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
         let (mut new_topics, mut results) = (NewTopics::default(), LargeResultTimers::default());
@@ -140,13 +152,16 @@ impl Batcher {
             let is_disk_full = self.disk_space.is_full();
             self.admit(&mut batch, first, is_disk_full, &mut results);
             while !batch.is_empty() && !batch.is_full() {
-                let Some(next) = intake.try_next() else { break };
+                let Some(next) = intake.next_for(&batch).await else {
+                    break;
+                };
                 if next.term != term {
                     held_back = Some(next);
                     break;
                 }
                 self.admit(&mut batch, next, is_disk_full, &mut results);
             }
+            intake.marker_waits.end(batch.contents(), Instant::now());
             if batch.is_empty() {
                 continue;
             }
@@ -257,6 +272,7 @@ mod tests {
             own: own_queue,
             of_followers: followers_queue,
             followers_first: false,
+            marker_waits: MarkerWaits::default(),
         };
         for _ in 0..3 {
             assert!(own.try_send(submission(1)).is_ok() && of_followers.try_send(submission(2)).is_ok());
