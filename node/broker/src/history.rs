@@ -24,6 +24,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::ids::{LogId, RaftId};
 use wiber_state::mutant::{self, Mutant};
+use wiber_storage::Mark;
 
 use self::{deleted::DeletedEntries, standing::MajorityVerdict};
 use crate::{
@@ -65,6 +66,9 @@ pub(crate) struct Histories {
     pub(crate) reported: Mutex<Option<(LogId, RaftId)>>,
     /// The outcome of the current conflict between committed logs. `None` if there is no conflict.
     pub(crate) conclusion: RwLock<Option<ConflictOutcome>>,
+    /// The mark that was last read alone, and the last purged entry at that time. An idle node is asked for the same
+    /// mark several times a second.
+    last_mark: Mutex<Option<(Mark, Option<u64>)>>,
 }
 
 /// The outcome of a conflict between the members' committed logs: whether this node stays in service, and a message for
@@ -90,6 +94,7 @@ impl Histories {
             compared: watch::Sender::new(BTreeMap::new()),
             reported: Mutex::new(None),
             conclusion: RwLock::default(),
+            last_mark: Mutex::default(),
         }
     }
 

@@ -38,10 +38,20 @@ impl Histories {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);
         };
+        let purged = self.log.log().purged().map(|(_, index)| index);
+        if let ([index], Some((mark, then))) = (&at[..], *self.last_mark.lock())
+            && (mark.index, then) == (last.min(*index), purged)
+        {
+            return Ok(vec![Some(mark)]);
+        }
         let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
         let mark = move |index| Ok(log.mark(index)?.or_else(|| deleted.mark(index)));
         let read = runtime::blocking(move || at.into_iter().map(|index| mark(index.min(last))).collect());
-        read.await?
+        let marks: io::Result<Vec<_>> = read.await?;
+        if let Ok(&[Some(mark)]) = marks.as_deref() {
+            *self.last_mark.lock() = Some((mark, purged));
+        }
+        marks
     }
 
     /// Picks sample indexes up to `last`. If two nodes cannot compare the hashes of their logs, they compare the
