@@ -25,6 +25,7 @@ trials() {
   step filling "Simulating 100 clusters with full disks" "$programs/wiber-sim" --filling --seeds 100
   step full-queue "Simulating 200 queues on full disks" "$programs/wiber-sim" --full-queue --seeds 200
   step steps "Simulating 300 clusters with steps and children" "$programs/wiber-sim" --steps --seeds 300
+  step chat "Simulating 200 clusters in which people talk" "$programs/wiber-sim" --chat --seeds 200
   step pairs "Simulating 180 clusters with pairs of features" "$programs/wiber-sim" --pairs --seeds 180
   step restore-queue "Simulating 300 restores of a queue" "$programs/wiber-sim" --restore-queue --seeds 300
   step sim "Simulating 1,000 clusters" "$programs/wiber-sim" --seeds 1000

@@ -207,7 +207,7 @@ pub struct Changes {
     pub news: Vec<(News, bool)>,
     /// The conversations in `news` as they are now, sorted by topic. Deleted ones are missing.
     pub rows: Vec<Summary>,
-    /// The topics that have become queues. With `lost`, all queues.
+    /// The topics that have become queues. With `lost`, and before log format 3, all queues.
     pub queues: Vec<Arc<str>>,
     /// Whether earlier news are missing. Removals are never lost.
     pub lost: bool,

@@ -161,6 +161,9 @@ impl State {
             None => self.duplicate_outcome(record, topic),
         };
         of_id
+            .filter(|outcome| {
+                *outcome != PublishOutcome::Expired || !super::participants::is_searched(record)
+            })
             .or_else(|| self.work_queue_refusal(record))
             .or_else(|| self.marker_refusal(record))
             .or_else(|| self.send_refusal(record, topic))

@@ -1,10 +1,13 @@
 //! Applies what people do in conversations: sending, and moving read markers.
 
-use std::{ops::Bound, sync::Arc};
+use std::{
+    ops::{Bound, Range},
+    sync::Arc,
+};
 
 use wiber_protocol::{
     chat_op::{ChatOp, ChatOutcome, HEADER_QUIET},
-    conversation::{HEADER_SENDER, side_of},
+    conversation::{HEADER_SENDER, people_of, side_of},
     jobs::QUEUE_GROUP,
     people::{News, NewsKind},
     record::Record,
@@ -16,6 +19,14 @@ use crate::{
     mutant::{self, Mutant},
 };
 
+/// Returns whether a node has searched the log for an earlier copy of `record`. Its id then cannot be too old.
+pub(super) fn is_searched(record: &Record) -> bool {
+    matches!(
+        record.extras().chat_op.as_deref(),
+        Some(ChatOp::Send { seen: Some(_), .. })
+    )
+}
+
 impl State {
     /// Returns whether a topic is a queue, and so is closed to an application's users.
     pub fn is_queue(&self, topic: &str) -> bool {
@@ -25,9 +36,21 @@ impl State {
 
     pub fn queue_names(&self) -> Vec<Arc<str>> {
         let keys = self.consumers.starting_at(Bound::Unbounded).map(|(key, _)| key);
+        let old = self.groups.iter().filter(|(_, group, _)| *group == QUEUE_GROUP);
         keys.filter(|key| key.is_queue())
             .map(|key| key.topic.clone())
+            .chain(old.map(|(topic, ..)| topic.into()))
             .collect()
+    }
+
+    /// Returns whether a message without a key or a time to live may have been deleted from these offsets.
+    pub fn may_have_deleted_messages(&self, name: &str, offsets: Range<u64>) -> bool {
+        self.topics.get(name).is_some_and(|topic| {
+            // Other topics delete such messages only from their start.
+            let deletes_anywhere = topic.deletes_done() || self.streams.get(name).is_some();
+            offsets.start < topic.log_start_offset
+                || deletes_anywhere && topic.count(offsets.clone()) < offsets.end - offsets.start
+        })
     }
 
     /// Refuses a user's message to a queue, and a message with `seen` that could be a repeat although the dedup window
@@ -43,8 +66,12 @@ impl State {
         let side = side_of(&record.topic, record.header(HEADER_SENDER)?);
         let is_replaced = seen.created.is_some() && seen.created != topic.map(|topic| topic.created_index);
         let has_unsearched = topic.is_some_and(|topic| topic.offsets_sent_by(side).end - 1 > seen.searched);
-        (is_replaced || has_unsearched && !self.ids.window.is_complete_since(seen.searched_ms, self.clock_ms))
-            .then_some(PublishOutcome::Chat(ChatOutcome::Outdated))
+        // A deletion puts the topic's ids out of the window's reach.
+        let may_be_deleted =
+            topic.is_some_and(|topic| topic.generation() > 0 && topic.log_start_offset > seen.searched + 1);
+        let is_covered =
+            !may_be_deleted && self.ids.window.is_complete_since(seen.searched_ms, self.clock_ms);
+        (is_replaced || has_unsearched && !is_covered).then_some(PublishOutcome::Chat(ChatOutcome::Outdated))
     }
 
     /// Moves the sender's marker, if `record`, which was just stored at `offset`, asks for that.
@@ -90,8 +117,14 @@ impl State {
                     && created == current
                     && !mutant::is_broken(Mutant::AdoptionLosesMarker)
                 {
-                    self.topics
-                        .edit(name, 0, |topic| topic.mark_read(side.into(), read));
+                    let offset = self.topics.edit(name, 0, |topic| {
+                        topic.mark_read(side.into(), read);
+                        topic.markers()[usize::from(side)]
+                    });
+                    // The person has sent a message since the switch, and its news has waited for this moment.
+                    if let Some(people) = people_of(name).filter(|_| offset > read) {
+                        self.note_moved_marker(name, &people[usize::from(side)], offset);
+                    }
                 }
                 ChatOutcome::Read(read)
             }
@@ -110,13 +143,18 @@ impl State {
             (before, topic.markers()[side])
         });
         // A marker in the hidden topic could be higher, and news must not go back.
-        let is_news = offset > before && self.old_marker(name, side).is_none();
-        self.moved_markers.extend(is_news.then(|| News {
+        if offset > before && self.old_marker(name, side).is_none() {
+            self.note_moved_marker(name, person, offset);
+        }
+        offset
+    }
+
+    fn note_moved_marker(&mut self, name: &str, person: &str, offset: u64) {
+        self.moved_markers.push(News {
             kind: NewsKind::Read,
-            channel: name.to_string(),
+            channel: name.to_owned(),
             offset,
             user: Some(person.to_owned()),
-        }));
-        offset
+        });
     }
 }

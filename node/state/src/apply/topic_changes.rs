@@ -233,7 +233,7 @@ impl State {
             self.restart_groups(name);
         }
         self.topics.edit(name, log_index, |topic| {
-            topic.undelete_in_format(name, self.format);
+            topic.undelete();
             topic.configure(settings.clone());
         });
         Ok(())

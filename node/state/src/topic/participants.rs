@@ -131,7 +131,7 @@ impl Topic {
     }
 
     fn participants_mut(&mut self) -> &mut Participants {
-        // Either person may have sent the messages from before the rows.
+        // Either person may have sent the messages from before the rows, and those of a deleted conversation.
         let earlier = self.offsets_sent_by(None);
         self.participants.get_or_insert_with(|| {
             let mut all = Box::<Participants>::default();
@@ -140,15 +140,6 @@ impl Topic {
             }
             all
         })
-    }
-
-    /// Like [`Self::undelete`]. A conversation begins with empty rows, because its deleted messages do not count as sent,
-    /// as in the dedup window. Later, they could not be told from purged ones.
-    pub(crate) fn undelete_in_format(&mut self, name: &str, format: Format) {
-        if !self.exists() && format.at_least(PARTICIPANTS_FORMAT) && people_of(name).is_some() {
-            self.participants = Some(Box::default());
-        }
-        self.undelete();
     }
 
     /// Like [`Self::add`]. From log format 7 on, a conversation also notes the sender, and whether the message is quiet.

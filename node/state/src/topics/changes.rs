@@ -99,7 +99,7 @@ impl Topics {
         // topic settings, so none are assigned below.
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
-            topic.undelete_in_format(name, now.format);
+            topic.undelete();
             // Exempt a conversation's topic from the cluster's `retention`. `retention` skips every topic that has its
             // own settings, so it is enough to assign the default settings.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {

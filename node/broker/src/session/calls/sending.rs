@@ -32,6 +32,9 @@ use crate::{
 
 /// A search for a message's first copy gives up at this cost: 10,000 short messages, or 10 MiB.
 const MAX_SEARCH_COST: u64 = 10_000;
+/// A search that takes longer is declined for now. Its caller would otherwise give up, and revoke a connection that
+/// all users share.
+const MAX_SEARCH_TIME: Duration = Duration::from_secs(1);
 /// How often a message is checked against a newer state. It is then declined for now.
 const MAX_ATTEMPTS: usize = 4;
 /// Before log format 7, the answer waits this long for the sender's marker.
@@ -129,7 +132,8 @@ impl Calls {
             }
         }
         match &new.seen {
-            Some(seen) => self.search(replica, new, seen, has_rows, cost).await,
+            Some(seen) => (timeout(MAX_SEARCH_TIME, self.search(replica, new, seen, has_rows, cost)).await)
+                .unwrap_or(Err(Declined::Overloaded.into())),
             None => Ok(Checked::New(None)),
         }
     }
@@ -146,7 +150,7 @@ impl Calls {
             let (state, side) = (replica.state.read(), side_of(&new.topic, &new.person));
             let sent = state
                 .topics
-                .existing(&new.topic)
+                .get(&new.topic)
                 .map_or(0..0, |topic| topic.offsets_sent_by(side));
             let remembered = state.message_status(&new.topic.as_str().into(), &new.id);
             (
@@ -199,8 +203,7 @@ impl Calls {
             if let Some(first) = found {
                 return Ok(Checked::Known(first));
             }
-            // A person's message has no key and no time to live, so it can only have been deleted from the topic's start.
-            if *cost > max_cost || sent.start < replica.state.read().topics.log_start_offset(&new.topic) {
+            if *cost > max_cost || replica.state.read().may_have_deleted_messages(&new.topic, sent) {
                 return Err(Declined::CannotTell.into());
             }
         }

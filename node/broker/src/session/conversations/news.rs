@@ -46,7 +46,8 @@ impl Session {
         let topics: Vec<_> = {
             let state = replica.state.read();
             changes.queues.retain(|topic| state.is_queue(topic));
-            if changes.lost || after.is_none() {
+            // Before log format 3, `apply` does not report new queues.
+            if changes.lost || after.is_none() || replica.log_format.current() < 3 {
                 changes.queues = state.queue_names();
             }
             names
@@ -55,10 +56,16 @@ impl Session {
                 .map(Into::into)
                 .collect()
         };
-        match summaries(&replica, &topics, &mut 0).await {
-            Ok(rows) => changes.rows = rows,
-            // One unreadable message must not stop the news of all users, and their removals.
-            Err(error) => tracing::warn!("users get news without the rows of their lists: {error}"),
+        if let Ok(rows) = summaries(&replica, &topics, &mut 0).await {
+            changes.rows = rows;
+            return Ok(changes);
+        }
+        // One unreadable message must not stop the news of all users, or take their rows.
+        for topic in topics.chunks(1) {
+            match Box::pin(summaries(&replica, topic, &mut 0)).await {
+                Ok(row) => changes.rows.extend(row),
+                Err(error) => tracing::warn!("the news of {} have no row of the list: {error}", topic[0]),
+            }
         }
         Ok(changes)
     }

@@ -130,25 +130,53 @@ fn a_repeat_after_eleven_minutes_is_recognised_until_its_first_copy_is_purged() 
 }
 
 #[test]
-fn a_deleted_conversation_forgets_its_ids_but_a_later_purge_lets_no_repeat_in() {
+fn a_repeat_brings_no_message_of_a_deleted_conversation_back() {
     for format in [PARTICIPANTS_FORMAT - 1, PARTICIPANTS_FORMAT] {
         let outcome = with_healthy_cluster(1, 1, async |cluster| {
             switch_format(cluster, format).await;
-            let client = Clients::steady_client(cluster);
+            let (client, refused) = (Clients::steady_client(cluster), Err(Some(Refusal::UnknownSeen)));
             assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
             assert_eq!(client.delete_topic("dm:ada:bob").await.ok(), Some(1));
-            assert_eq!(send(&client, "a", 0, "hi").await, Ok((2, false)));
-            let seen = u64::from(format < PARTICIPANTS_FORMAT);
-            assert_eq!(send(&client, "b", seen, "hi").await, Ok((3, false)));
-            assert_eq!(client.purge_topic("dm:ada:bob", None, None).await.ok(), Some(2));
-            sleep(BEYOND_THE_WINDOW).await;
-            assert_eq!(
-                send(&client, "b", seen, "hi").await,
-                Err(Some(Refusal::UnknownSeen))
-            );
+            assert_eq!(send(&client, "a", 0, "hi").await, refused);
+            assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
+            assert_eq!(send(&client, "a", 0, "hi").await, refused);
         });
         assert_eq!(outcome.failure, None);
     }
+}
+
+#[test]
+fn a_message_that_never_arrived_is_stored_after_a_later_id_has_left_the_window() {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        let client = connect(cluster).await;
+        let [lost, later] = [(); 2].map(|()| client.make_id());
+        assert_eq!(send(&client, &later, 0, "hi").await, Ok((1, false)));
+        sleep(BEYOND_THE_WINDOW).await;
+        assert_eq!(send(&client, "other", 1, "hi").await, Ok((2, false)));
+        assert_eq!(send(&client, &lost, 0, "hi").await, Ok((3, false)));
+        assert_eq!(send(&client, &later, 0, "hi").await, Ok((1, true)));
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+#[test]
+fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        let client = connect(cluster).await;
+        assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
+        assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
+        for command in [
+            "TOPIC dm:ada:bob --set --retention done --keep-done 0",
+            "GROUP dm:ada:bob bots --set --start",
+            "ACK dm:ada:bob bots 2",
+        ] {
+            let answer = ask(cluster, 0, command).await.expect("an answer");
+            assert!(answer.starts_with("OK"), "{answer}");
+        }
+        sleep(BEYOND_THE_WINDOW).await;
+        assert_eq!(send(&client, "b", 1, "hi").await, Err(Some(Refusal::UnknownSeen)));
+    });
+    assert_eq!(outcome.failure, None);
 }
 
 #[test]
@@ -200,9 +228,34 @@ fn assert_cost(round_trips: u64, entries: u64, what: impl AsyncFnOnce(&Client)) 
 fn a_send_takes_one_entry_and_one_round_trip() {
     for seen in [0, 3] {
         assert_cost(1, 1, async |client| {
-            assert_eq!(send(client, "d", seen, "hi").await, Ok((4, false)))
+            assert_eq!(send(client, "d", seen, "hi").await, Ok((4, false)));
         });
     }
+}
+
+#[test]
+fn a_read_marker_shares_the_commit_of_the_next_message() {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
+        let (client, replica) = (
+            connect(cluster).await,
+            cluster.hosts[0].replica().expect("a running node"),
+        );
+        for seen in 0..2 {
+            assert_eq!(
+                send(&client, &format!("m{seen}"), seen, "hi").await,
+                Ok((seen + 1, false))
+            );
+        }
+        let before = replica.applied_index();
+        let (read, sent) = tokio::join!(client.mark_read("dm:ada:bob", "bob", 2), async {
+            sleep(Duration::from_millis(30)).await;
+            send(&client, "m2", 2, "hi").await
+        });
+        assert_eq!((read.ok(), sent), (Some(2), Ok((3, false))));
+        assert_eq!(replica.applied_index() - before, 1);
+        assert_eq!(client.mark_read("dm:ada:bob", "bob", 3).await.ok(), Some(3));
+    });
+    assert_eq!(outcome.failure, None);
 }
 
 /// The Raft engine has one heartbeat in flight, so a call that just misses it waits for the next.

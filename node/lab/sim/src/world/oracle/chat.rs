@@ -137,9 +137,9 @@ impl Talk {
             format!("{id} has seen offsets that do not exist")
         })?;
         // In log format 6, only the dedup window separates two calls that have both searched in vain.
-        let may_repeat = seen.is_none() || !is_in_row && sent.unguarded_calls > 1;
+        let is_out_of_window = sent.unguarded_calls > 1 || sent.offsets.last() <= Some(&self.now.deleted);
         require(
-            may_repeat || sent.offsets.last() <= Some(&self.now.deleted),
+            sent.offsets.is_empty() || seen.is_none() || !is_in_row && is_out_of_window,
             || format!("{id} is stored twice, at {:?} and {offset}", sent.offsets),
         )?;
         sent.offsets.push(offset);
@@ -275,7 +275,7 @@ impl Inner {
             }
             (PublishOutcome::Chat(ChatOutcome::Outdated), _) => world.count(Count::ChatOutdated),
             (_, Some(ChatOp::Read { person, offset, .. })) if talk.now.exists() => {
-                talk.advance(side(name, person), *offset)
+                talk.advance(side(name, person), *offset);
             }
             (_, Some(&ChatOp::Adopt { side, .. })) => {
                 world.count(Count::ChatAdopted);
