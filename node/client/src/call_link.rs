@@ -4,7 +4,10 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -41,7 +44,28 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const OLD_NODE: &str = "ERR unknown";
 
 type Answered = Result<(Answer, Option<ClusterId>), Failure>;
-type Request = (Arc<Call>, oneshot::Sender<Answered>);
+type Request = (Arc<Attempt>, oneshot::Sender<Answered>);
+
+/// One attempt of a call. Either the link's task sends it, or its caller withdraws it, whichever comes first.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    call: Arc<Call>,
+    is_taken: AtomicBool,
+}
+
+impl Attempt {
+    pub(crate) fn new(call: Arc<Call>) -> Arc<Self> {
+        Arc::new(Self {
+            call,
+            is_taken: false.into(),
+        })
+    }
+
+    /// Returns false if the other side has taken the attempt already.
+    pub(crate) fn take(&self) -> bool {
+        !self.is_taken.swap(true, Relaxed)
+    }
+}
 
 #[derive(Debug, Default)]
 struct Status {
@@ -83,10 +107,10 @@ impl CallLink {
     }
 
     /// Sends a call and waits for its answer, without a timeout.
-    pub(crate) async fn ask(&self, call: Arc<Call>) -> Answered {
+    pub(crate) async fn ask(&self, attempt: Arc<Attempt>) -> Answered {
         let (caller, answer) = oneshot::channel();
         let asking = async {
-            self.requests.send(Some((call, caller))).await.ok()?;
+            self.requests.send(Some((attempt, caller))).await.ok()?;
             answer.await.ok()
         };
         asking
@@ -199,16 +223,16 @@ impl Task {
             (self.dialer.options.attempt_timeout * 2, Instant::now(), 0);
         let mut stall_check = pin!(sleep_until(alive_at + patience));
         loop {
-            while let Some((call, caller)) = next.take() {
+            while let Some((attempt, caller)) = next.take() {
                 if self.waiting.is_empty() {
                     alive_at = Instant::now();
                 }
-                if !caller.is_closed() {
+                if !caller.is_closed() && attempt.take() {
                     number += 1;
                     frame.clear();
-                    put_frame(&mut frame, number, &*call);
+                    put_frame(&mut frame, number, &*attempt.call);
                     sender.queue(&frame);
-                    self.waiting.insert(number, (caller, call.is_change()));
+                    self.waiting.insert(number, (caller, attempt.call.is_change()));
                 }
                 if sender.unsent_bytes() < MAX_UNSENT_BYTES {
                     next = self.queue.try_recv().ok().flatten();

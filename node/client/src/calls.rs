@@ -1,7 +1,10 @@
 //! Makes [the calls of people who talk](wiber_protocol::calls), for the gateway and for direct messages. They go to the
 //! leader if the client reaches it, and otherwise to any node. Every call is safe to repeat.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
@@ -13,12 +16,16 @@ use wiber_protocol::{
 use crate::{
     Client, Inner, PublishError, Published, Refusal,
     attempts::Outcome,
-    call_link::{CallLink, OLD_NODE},
+    call_link::{Attempt, CallLink, OLD_NODE},
     dialer::ClusterId,
     nodes::Node,
     own_connection::judge_reply,
     reasons::{Reason, Reasons},
 };
+
+/// A user's message is not sent with less time than this left. Its timeout would revoke a connection that all users
+/// share, although the node may be healthy.
+const MIN_SEND_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -113,11 +120,21 @@ pub(crate) fn is_plain(message: &NewMessage) -> bool {
     message.user.is_none() && message.seen.is_none() && !message.is_quiet
 }
 
+fn is_users_message(call: &Call) -> bool {
+    matches!(call, Call::Send(message) if message.user.is_some())
+}
+
 fn wrong_reply() -> CallError {
     CallError::Unknown("the node has answered with another kind of reply".to_owned())
 }
 
 impl Inner {
+    /// Returns the node that answers this client's calls, if it makes any.
+    pub(crate) fn called_node(&self) -> Option<usize> {
+        let at = self.nodes.first_used_from(self.called.load(Relaxed));
+        self.nodes.get(at).calls.get()?.probe().then_some(at)
+    }
+
     async fn call_for_reply(
         &self,
         call: Call,
@@ -147,7 +164,12 @@ impl Inner {
         let (call, mut backoff, mut reasons) = (Arc::new(call), self.backoff(), Reasons::default());
         let (mut node, mut attempts) = (self.nodes.first_used_from(self.called.load(Relaxed)), 0);
         let (mut is_open, mut has_old, mut has_new) = (false, false, false);
-        while Instant::now() < until {
+        let needed = if is_users_message(&call) {
+            MIN_SEND_TIME
+        } else {
+            Duration::ZERO
+        };
+        while Instant::now() + needed < until {
             let mut cluster = None;
             let outcome = match self.call_node(node, &call, until, cost).await {
                 // A gateway answers `NeedsTopic` by calling again. After any other cause, the earlier attempt stays open.
@@ -182,15 +204,17 @@ impl Inner {
             if let Some(denial) = reasons.denial(self.nodes.count()) {
                 return Err(CallError::Rejected(denial));
             }
+            // A plain direct message has another way through old nodes, so it need not look for a new one.
+            if has_old && !is_open && matches!(&*call, Call::Send(message) if is_plain(message)) {
+                return Err(CallError::OldNodes);
+            }
             let failed = node;
             (node, attempts) = (self.next_node_after(failed), attempts + 1);
             if self.nodes.first_used_from(self.called.load(Relaxed)) == failed {
                 self.called.store(node, Relaxed);
             }
             if attempts % self.nodes.count() == 0 {
-                // A plain direct message has another way through old nodes, so it need not wait for the new ones.
-                let has_other_way = matches!(&*call, Call::Send(message) if is_plain(message));
-                if has_old && !is_open && (has_other_way || !has_new) {
+                if has_old && !is_open && !has_new {
                     return Err(CallError::OldNodes);
                 }
                 sleep_until(until.min(Instant::now() + backoff.next())).await;
@@ -217,8 +241,8 @@ impl Inner {
             return Outcome::NotDone { reason, hint: None };
         }
         let (node, attempt_end) = (self.nodes.get(at), Instant::now() + self.options.attempt_timeout);
-        let link = self.call_link(&node);
-        match timeout_at(until.min(attempt_end), link.ask(call.clone())).await {
+        let (link, attempt) = (self.call_link(&node), Attempt::new(call.clone()));
+        match timeout_at(until.min(attempt_end), link.ask(attempt.clone())).await {
             Ok(Ok((answer, cluster))) => {
                 *cost += answer.cost;
                 let leader = (answer.leader)
@@ -231,10 +255,14 @@ impl Inner {
                 Outcome::Done((answer.reply, cluster))
             }
             Ok(Err(failure)) => failure.into(),
+            Err(_) if attempt.take() => Outcome::NotDone {
+                reason: Reason::no_answer_in_time(),
+                hint: None,
+            },
             Err(_) => {
                 // One caller's short deadline must not break the connection for the others. But a user's next message must
                 // not overtake this one.
-                if attempt_end < until || matches!(&**call, Call::Send(message) if message.user.is_some()) {
+                if attempt_end < until || is_users_message(call) {
                     self.dialer
                         .lost
                         .mark_lost(link.note_timeout().filter(|_| call.is_change()));

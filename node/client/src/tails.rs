@@ -14,7 +14,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
-use wiber_protocol::line::{OriginLine, check_topic};
+use wiber_protocol::{
+    conversation::people_of,
+    line::{OriginLine, check_topic},
+};
 
 use self::{
     positions::TailState,
@@ -136,12 +139,14 @@ impl Tails {
     /// Subscribes to `topic`, starting at `end`, and passes the events to `tell`. `tell` must not block, because that
     /// would delay other subscriptions.
     ///
-    /// New subscriptions are spread over the nodes round-robin. If the chosen connection already has one for `topic`,
-    /// the older subscription ends.
+    /// New subscriptions are spread over the nodes round-robin. But a conversation is followed at the node that gets
+    /// the client's calls, normally the leader, which has a message first. If the chosen connection already has a
+    /// subscription for `topic`, the older one ends.
     pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
         let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, id) = (self.client.next_node_after(trunks.last_node), trunks.last_id + 1);
         (trunks.last_node, trunks.last_id) = (node, id);
+        let node = (self.client.called_node().filter(|_| people_of(&topic).is_some())).unwrap_or(node);
         trunks.open.retain(|trunk| trunk.strong_count() > 0);
         let found = (trunks.open.iter())
             .filter(|trunk| trunk.strong_count() < TAILS_PER_TRUNK)
