@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout_at},
 };
 use wiber_client::{
     Client, Relay, RelayEvent,
@@ -85,6 +85,13 @@ impl From<&Removal> for Admission {
     }
 }
 
+impl Admission {
+    /// Returns whether a token of the user that was issued at `iat_s` is newer than the last removal.
+    pub(crate) fn covers(&self, iat_s: Option<i64>) -> bool {
+        self.removed_ms == 0 || iat_s.is_some_and(|iat_s| iat_s.saturating_mul(1_000) > self.removed_ms)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAdmitted {
     Removed,
@@ -107,7 +114,7 @@ struct Shared {
     /// Whether the gateway has begun to follow changes to conversations. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
     /// Why the last request for news has failed, if it has.
-    outage: Mutex<Option<UserOutage>>,
+    failure: Mutex<Option<CallError>>,
     presence: Mutex<Presence>,
     presence_changed: Notify,
     presence_caught_up: Notify,
@@ -151,7 +158,7 @@ impl People {
         let shared = Arc::new(Shared {
             client,
             removals: Mutex::default(),
-            outage: Mutex::default(),
+            failure: Mutex::default(),
             follows_news: watch::Sender::new(false),
             presence: Mutex::new(Presence::new(rand::random())),
             presence_changed: Notify::new(),
@@ -170,13 +177,14 @@ impl People {
     /// gateway is told of every change to a conversation and every removal of a user.
     pub(crate) async fn admit(&self, user: &str, iat_s: Option<i64>) -> Result<Admission, NotAdmitted> {
         let mut follows = self.shared.follows_news.subscribe();
-        if timeout(START_TIMEOUT, follows.wait_for(|follows| *follows))
+        let until = Instant::now() + START_TIMEOUT;
+        if timeout_at(until, follows.wait_for(|follows| *follows))
             .await
             .is_err()
         {
             return Err(NotAdmitted::Unavailable);
         }
-        let (call, until) = (Call::Removal(user.to_owned()), Instant::now() + START_TIMEOUT);
+        let call = Call::Removal(user.to_owned());
         let removal = Box::pin(self.shared.client.call(call, until, &mut 0, Reply::removal))
             .await
             .map_err(|error| {
@@ -185,14 +193,23 @@ impl People {
             })?;
         let mut admission = Admission::from(&removal);
         admission.removed_ms = admission.removed_ms.max(self.removed_ms(&admission));
-        let is_valid = admission.removed_ms == 0
-            || iat_s.is_some_and(|iat_s| iat_s.saturating_mul(1_000) > admission.removed_ms);
-        is_valid.then_some(admission).ok_or(NotAdmitted::Removed)
+        admission
+            .covers(iat_s)
+            .then_some(admission)
+            .ok_or(NotAdmitted::Removed)
     }
 
     /// Returns why the gateway gets no news, and so admits nobody.
     pub(crate) fn outage(&self) -> Option<UserOutage> {
-        *self.shared.outage.lock()
+        self.shared.failure.lock().as_ref().map(|error| match error {
+            CallError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
+            _ => UserOutage::Unavailable,
+        })
+    }
+
+    /// Returns whether the gateway reaches only nodes that cannot serve its users.
+    pub(crate) fn has_only_old_nodes(&self) -> bool {
+        *self.shared.failure.lock() == Some(CallError::OldNodes)
     }
 
     /// Returns whether the user has been removed since `admission` was granted.
@@ -253,10 +270,7 @@ impl Shared {
         loop {
             let has_users = || self.presence.lock().has_sockets();
             let next = self.client.next_changes(&mut cursor, has_users).await;
-            *self.outage.lock() = next.as_ref().err().map(|error| match error {
-                CallError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
-                _ => UserOutage::Unavailable,
-            });
+            *self.failure.lock() = next.as_ref().err().cloned();
             match next {
                 Ok(page) => {
                     failures = 0;

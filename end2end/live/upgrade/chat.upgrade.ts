@@ -35,6 +35,15 @@ async function switchFormat(rig: Rig): Promise<string> {
   return (await promisify(execFile)(join(BINARIES, 'wiber'), ['switch-format', '--config', rig.cluster.config])).stdout;
 }
 
+/** Returns the status with which the gateway answers the opening of a socket. */
+function openingStatus({ appPort }: Gateway): Promise<number | undefined> {
+  const socket = new WebSocket(`ws://127.0.0.1:${appPort}/connection/websocket`);
+  return new Promise<number | undefined>((resolve) => {
+    socket.on('open', () => resolve(101)).on('error', () => resolve(undefined));
+    socket.on('unexpected-response', (_, answer) => resolve(answer.statusCode));
+  }).finally(() => socket.terminate());
+}
+
 async function health({ appPort }: Gateway): Promise<string> {
   const answer = await fetch(`http://127.0.0.1:${appPort}/healthz`);
   return `${answer.status} ${await answer.text()}`;
@@ -80,6 +89,7 @@ test.describe('from format 6', () => {
     const [gateway] = rig.gateways;
     await upgradeGateway(rig, gateway);
     await expect.poll(() => health(gateway)).toMatch(/^503 .*upgrade/is);
+    await expect.poll(() => openingStatus(gateway)).toBe(503);
 
     // Upgrade a follower, so that the new node must work through a released leader.
     const leader = await rig.leader();

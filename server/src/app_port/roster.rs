@@ -249,6 +249,20 @@ pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {
 }
 
 impl RegisteredSocket {
+    /// Checks that a further token of the socket's user is newer than the user's last removal. No node is asked, because
+    /// a later removal closes the socket.
+    pub(super) fn check_token_time(&self, store: &Store, issued_s: Option<i64>) -> Result<(), Refusal> {
+        let admission = self
+            .roster
+            .sockets
+            .lock()
+            .get(&self.id)
+            .map(|(admission, _)| *admission);
+        (admission.filter(|admission| admission.covers(issued_s) && !store.is_removed(admission)))
+            .map(drop)
+            .ok_or(Refusal::USER_REMOVED)
+    }
+
     /// Registers the socket to be closed when its user is removed. Closes it at once if the user was removed after
     /// `admission` was granted.
     pub(super) fn watch_user_removal(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {

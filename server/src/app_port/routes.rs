@@ -56,6 +56,7 @@ async fn open(
     Extension(upgraded): Extension<Authenticated>,
     mut upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
+    (port.store.check_nodes()).map_err(|detail| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail))?;
     let codec = if upgrade.select_protocol(PROTOBUF_PROTOCOL) {
         Codec::Protobuf
     } else {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::calls::Start;
 
@@ -87,12 +88,12 @@ impl Session {
     }
 
     /// Runs a command, and leaves its outcome in the mailbox.
-    pub(super) async fn execute(self: Arc<Self>, id: u32, request: Request) {
+    pub(super) async fn execute(self: Arc<Self>, id: u32, request: Request, arrived: Instant) {
         let done = match (self.login.get(), request) {
             (_, Request::Connect(connect)) => Box::pin(self.connect(id, connect))
                 .await
                 .map_err(Refusal::for_connection),
-            (Some((user, seat, _)), request) => self.serve_request(user, seat, id, request).await,
+            (Some((user, seat, _)), request) => self.serve_request(user, seat, id, request, arrived).await,
             (None, _) if self.state.lock().verified.is_some() => Err(Refusal::CONNECT_OUT_OF_ORDER),
             // This command follows a `connect` that has failed. Some SDKs subscribe without waiting for the answer to
             // `connect`. Answer with an error, but keep the socket open: if it closed, these SDKs would not fetch a new
@@ -120,11 +121,14 @@ impl Session {
         seat: &RegisteredSocket,
         id: u32,
         request: Request,
+        arrived: Instant,
     ) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
             Request::Connect(_) => return Err(Refusal::CONNECT_OUT_OF_ORDER),
-            Request::Subscribe(subscribe) => return self.subscribe(user, id, &subscribe).await,
+            Request::Subscribe(subscribe) => {
+                return self.subscribe((user, seat), id, &subscribe, arrived).await;
+            }
             Request::Unsubscribe(asked) => {
                 self.state.lock().remove(user, &asked.channel);
                 Answer::Unsubscribe(Empty {})
@@ -134,7 +138,7 @@ impl Session {
                 refreshed => Answer::Refresh(refreshed?),
             },
             Request::SubRefresh(refresh) => {
-                Answer::SubRefresh(self.refresh_subscription(user, &refresh).await?)
+                Answer::SubRefresh(self.refresh_subscription(user, seat, &refresh)?)
             }
             Request::Publish(publish) if publish.kind != 0 || !publish.key.is_empty() => {
                 return Err(Refusal::not_available(

@@ -11,7 +11,7 @@ mod wakeups;
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -205,12 +205,16 @@ impl UserSocket {
             // Release the frame, because even an empty slice of it would keep the whole frame in memory.
             self.frame = Bytes::new();
         }
+        let is_near_limit = self.session.user().is_some_and(|user| {
+            user.account.subscriptions.load(Relaxed) as usize + self.commands.len()
+                >= user.account.limits.subscriptions as usize
+        });
         match (command.id, command.into_request()) {
             (0, None) => {}
             (id @ 1.., Some(request)) => self.commands.push(
-                Scope::of(&request),
+                Scope::of(&request, is_near_limit),
                 bytes_before - self.frame.len(),
-                Box::pin(self.session.clone().execute(id, request)),
+                Box::pin(self.session.clone().execute(id, request, Instant::now())),
             ),
             _ => return Err(Refusal::BAD_FRAME),
         }

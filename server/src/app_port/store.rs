@@ -51,6 +51,7 @@ const MAX_PRESENCE_BYTES: usize = 512 << 10;
 const CLIENT_BYTES: usize = 100;
 /// The health check waits this long, which is more than an election takes.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
+const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.";
 
 pub(super) struct Store {
     messages: Messages,
@@ -93,6 +94,7 @@ impl Store {
 
     /// Checks that no operator has removed the user since `issued_s`, the issue time of the user's token.
     pub(super) async fn admit(&self, user: &User, issued_s: Option<i64>) -> Result<Admission, Refusal> {
+        let _place = self.place_for_call(false).await?;
         self.people
             .admit(user.name(), issued_s)
             .await
@@ -108,10 +110,17 @@ impl Store {
         let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
         match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
             Ok(_) => Ok(()),
-            Err(CallError::OldNodes) => {
-                Err("This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.")
-            }
+            Err(CallError::OldNodes) => Err(OLD_NODES),
             Err(_) => Err("This gateway does not reach a majority of the nodes, or they refuse its login."),
+        }
+    }
+
+    /// Fails with the reason if the nodes are known to be too old.
+    pub(super) fn check_nodes(&self) -> Result<(), &'static str> {
+        if self.people.has_only_old_nodes() {
+            Err(OLD_NODES)
+        } else {
+            Ok(())
         }
     }
 

@@ -1,12 +1,16 @@
 //! Starts and ends the subscriptions of a socket.
 
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
 use super::{Sdk, Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
         refusal::{Refusal, UnsubscribeReason},
         rights::Right,
-        roster::{Listener, WantedEvents},
+        roster::{Listener, RegisteredSocket, WantedEvents},
         store::OpenedBy,
         token::Claims,
         user::User,
@@ -21,6 +25,9 @@ use crate::{
 
 /// A client sets this bit in `flag` to get an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
+/// A subscription is refused this long after its arrival, with the wait for the socket's earlier commands. An SDK would
+/// drop its socket after 5 s.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A client that was told to subscribe again must do so within this time. Otherwise it is made to reconnect, at the
 /// latest with the next ping, because it may be [`Sdk::Dart`] under another name.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
@@ -61,7 +68,13 @@ impl State {
 }
 
 impl Session {
-    pub(super) async fn subscribe(&self, user: &User, id: u32, asked: &Subscribe) -> Result<(), Refusal> {
+    pub(super) async fn subscribe(
+        &self,
+        (user, seat): (&User, &RegisteredSocket),
+        id: u32,
+        asked: &Subscribe,
+        arrived: Instant,
+    ) -> Result<(), Refusal> {
         if asked.kind != 0 || asked.filter.is_some() {
             return Err(Refusal::not_available("Wiber has no maps, polls or filters"));
         }
@@ -79,16 +92,19 @@ impl Session {
         };
         let mut token = None;
         if !asked.token.is_empty() {
-            let claims = token.insert(
-                self.verify_subscription_token(user, &asked.channel, &asked.token)
-                    .await?,
-            );
+            let claims =
+                token.insert(self.verify_subscription_token(user, seat, &asked.channel, &asked.token)?);
             user.rights
                 .write()
                 .by_token
                 .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
         }
-        let opened = self.open(user, asked, OpenedBy::Client).await;
+        let opened = timeout_at(
+            arrived + SUBSCRIBE_TIMEOUT,
+            self.open(user, asked, OpenedBy::Client),
+        )
+        .await;
+        let opened = opened.unwrap_or(Err(Refusal::OVERLOADED));
         let mut state = self.state.lock();
         let (mut subscription, mut subscribed) =
             opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
@@ -173,14 +189,13 @@ impl Session {
         state.subscriptions.insert(channel, subscription);
     }
 
-    pub(super) async fn refresh_subscription(
+    pub(super) fn refresh_subscription(
         &self,
         user: &User,
+        seat: &RegisteredSocket,
         asked: &SubRefresh,
     ) -> Result<SubRefreshed, Refusal> {
-        let claims = self
-            .verify_subscription_token(user, &asked.channel, &asked.token)
-            .await?;
+        let claims = self.verify_subscription_token(user, seat, &asked.channel, &asked.token)?;
         let mut state = self.state.lock();
         // An SDK gives a subscription up after a final error, even if it is already subscribing again.
         let subscription = match (state.has_expired_subscription, state.find(&asked.channel)) {
@@ -201,13 +216,14 @@ impl Session {
         })
     }
 
-    async fn verify_subscription_token(
+    fn verify_subscription_token(
         &self,
         user: &User,
+        seat: &RegisteredSocket,
         channel: &str,
         token: &str,
     ) -> Result<Claims, Refusal> {
-        let verifying = async {
+        let verify = || {
             let claims = Claims::verify(&self.port.keys, token, Some(channel), now_ms())?;
             if claims.sub != user.name() {
                 return Err(Refusal::invalid_token("`sub` names another user"));
@@ -215,10 +231,10 @@ impl Session {
             if !claims.is_for_client(&user.who().client) {
                 return Err(Refusal::invalid_token("`client` names another connection"));
             }
-            self.port.store.admit(user, claims.issued_s()).await?;
+            seat.check_token_time(&self.port.store, claims.issued_s())?;
             Ok(claims)
         };
-        verifying.await.map_err(Refusal::for_subscription)
+        verify().map_err(Refusal::for_subscription)
     }
 
     /// Ends the subscriptions that the user's new rights do not cover.

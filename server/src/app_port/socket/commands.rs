@@ -50,6 +50,10 @@ impl Commands {
         self.open.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.open.len() < MAX_COMMANDS && self.bytes < MAX_COMMAND_BYTES
     }
@@ -131,6 +135,7 @@ mod tests {
     use crate::app_port::wire::Codec;
 
     /// Returns the round in which each command runs, if each takes one round. A command is `name channel [offset]`.
+    /// The channel `last` would reach the limit of subscriptions.
     fn rounds(script: &str) -> Vec<usize> {
         let (mut commands, done) = (Commands::default(), Arc::new(Mutex::new(Vec::new())));
         for (place, line) in script.split_terminator(", ").enumerate() {
@@ -145,7 +150,11 @@ mod tests {
             let command = Codec::Json.take_command(&mut command.to_string().into()).unwrap();
             let done = done.clone();
             let work = Box::pin(async move { done.lock().push(place) });
-            commands.push(Scope::of(&command.into_request().unwrap()), 0, work);
+            commands.push(
+                Scope::of(&command.into_request().unwrap(), line.contains("last")),
+                0,
+                work,
+            );
         }
         let mut rounds = vec![0; commands.open.len()];
         for round in 1..=rounds.len() {
@@ -164,7 +173,8 @@ mod tests {
             ("history a, conversations, send a, conversations", [1, 1, 1, 2]),
             ("read a 1, read a 3, read a 2, read b 1", [1, 1, 2, 1]),
             ("subscribe #ada, send a, read b, history c", [1, 2, 2, 1]),
-            ("history a, unsubscribe a, subscribe b, ping", [1, 2, 3, 1]),
+            ("send a, unsubscribe a, subscribe b, ping", [1, 2, 1, 1]),
+            ("history a, unsubscribe a, subscribe last, ping", [1, 2, 3, 1]),
             ("subscribe a, refresh, history b, unknown c", [1, 2, 3, 4]),
             ("typing a, send a, typing a, typing b", [1, 2, 3, 1]),
         ] {

@@ -33,6 +33,8 @@ pub(super) struct Scope {
     /// A collision only makes a command wait needlessly.
     channel_hash: u64,
     is_personal: bool,
+    /// Whether the command is a subscription that may exceed the user's limit.
+    needs_room: bool,
 }
 
 /// The arguments of a call that decide its order.
@@ -49,13 +51,17 @@ impl Scope {
             kind,
             channel_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(channel),
             is_personal: channel.starts_with(PERSONAL_PREFIX),
+            needs_room: false,
         }
     }
 
-    pub(super) fn of(request: &Request) -> Self {
+    pub(super) fn of(request: &Request, is_near_limit: bool) -> Self {
         match request {
             Request::Connect(_) | Request::Refresh(_) => Self::new(Kind::Exclusive, ""),
-            Request::Subscribe(asked) => Self::new(Kind::Subscribe, &asked.channel),
+            Request::Subscribe(asked) => Self {
+                needs_room: is_near_limit,
+                ..Self::new(Kind::Subscribe, &asked.channel)
+            },
             Request::SubRefresh(asked) => Self::new(Kind::Subscribe, &asked.channel),
             Request::Unsubscribe(asked) => Self::new(Kind::Unsubscribe, &asked.channel),
             Request::Publish(asked) => Self::new(Kind::Send, &asked.channel),
@@ -89,9 +95,8 @@ impl Scope {
             (Exclusive, _)
             | (_, Exclusive)
             | (Send, Send)
-            | (List, Subscribe | Unsubscribe | Send | Mark(_))
-            // The earlier command may make room under the user's limit of subscriptions.
-            | (Subscribe, Unsubscribe) => true,
+            | (List, Subscribe | Unsubscribe | Send | Mark(_)) => true,
+            (Subscribe, Unsubscribe) if self.needs_room => true,
             // The personal channel must report these changes.
             (Send | Mark(_), Subscribe) if earlier.is_personal => true,
             // A marker only moves forward, so only a higher offset changes the answer.
