@@ -117,12 +117,15 @@ impl Messages {
         let is_new_id = given_id.is_none();
         // Choose the id here, so that the error answer can contain it if the result is unknown.
         let id = given_id.unwrap_or_else(|| self.client.make_id());
-        let published = if let Some(message) = direct_message(convo, &request)
-            && let sent = self.client.send_direct(&message.id(&id).deadline(CHANGE_TIMEOUT)).await
-            // The dashboard also works with nodes before 0.5.0, which lack `seen`.
-            && !sent.as_ref().is_err_and(|error| error.refusal() == Some(Refusal::Unsupported))
-        {
-            sent
+        let published = if let Some((seen, message)) = request.seen.zip(direct_message(convo, &request)) {
+            let message = message.id(&id).deadline(CHANGE_TIMEOUT);
+            match self.client.send_direct(&message.clone().seen(seen)).await {
+                // The dashboard also works with nodes before 0.5.0, which lack `seen`.
+                Err(error) if error.refusal() == Some(Refusal::Unsupported) => {
+                    self.client.send_direct(&message).await
+                }
+                sent => sent,
+            }
         } else if request.exact {
             let publish = exact_publish(convo, &text, &request)
                 .id(&id)

@@ -37,8 +37,8 @@ pub struct OutgoingMessage {
     pub message_id: String,
     pub sender: String,
     pub text: String,
-    /// The newest offset that the page had when the message was written. `None` without a history.
-    pub(super) seen: Option<u64>,
+    /// The newest offset that the page had when the message was written.
+    pub(super) seen: u64,
     pub delivery: Delivery,
     /// The number of attempts to send the message so far.
     pub(super) sent: u32,
@@ -72,7 +72,8 @@ pub struct UnconfirmedMessage {
     pub text: String,
     /// The number of attempts to send the message so far.
     pub sent: u32,
-    pub(super) seen: Option<u64>,
+    #[serde(default)]
+    pub(super) seen: u64,
 }
 
 impl Delivery {

@@ -318,7 +318,7 @@ async fn try_publish(
     id: &str,
     sender: String,
     text: String,
-    seen: Option<u64>,
+    seen: u64,
 ) -> Result<String, api::ApiError> {
     let publish = api::publish(
         convo.to_owned(),
@@ -326,7 +326,7 @@ async fn try_publish(
         Some(sender),
         Some(id.to_owned()),
         Some(true),
-        seen,
+        Some(seen),
     );
     let Either::Left((answer, _)) = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await
     else {

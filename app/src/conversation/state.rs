@@ -204,7 +204,7 @@ impl Transcript {
         self.stored.clear();
         self.by_id.clear();
         for outgoing in &mut self.outbox {
-            outgoing.seen = Some(0);
+            outgoing.seen = 0;
         }
         (self.next_offset, self.earlier, self.start) = (None, 0, 0);
     }
@@ -234,7 +234,7 @@ impl Transcript {
             message_id,
             sender: sender.to_owned(),
             text: text.to_owned(),
-            seen: self.next_offset.map(|next| next - 1),
+            seen: self.expected_offset() - 1,
             delivery: Delivery::Waiting,
             sent: 0,
             first_sent_us: None,

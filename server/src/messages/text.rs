@@ -22,12 +22,12 @@ pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -
     }
 }
 
-/// Returns the message of a request that has `seen`, if `convo` is a conversation of its sender.
+/// Returns the message of a request, if `convo` is a conversation of its sender.
 pub(super) fn direct_message(convo: &str, request: &PublishRequest) -> Option<DirectMessage> {
-    let (seen, from) = (request.seen?, sender(request)?);
+    let from = sender(request)?;
     let to = &people_of(convo)?[1 - side_of(convo, from)?];
     let message = DirectMessage::new(from, to, &request.message.replace("\r\n", "\n")).ok()?;
-    Some(message.in_topic(convo).seen(seen))
+    Some(message.in_topic(convo))
 }
 
 /// Returns the size of a binary message, or `None` for a text message. A message counts as binary if it is not UTF-8,
