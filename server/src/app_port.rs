@@ -26,6 +26,7 @@ mod socket;
 mod store;
 mod token;
 mod user;
+mod wakeups;
 mod warnings;
 mod wire;
 

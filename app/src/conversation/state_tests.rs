@@ -18,6 +18,7 @@ fn message(offset: u64, id: &str) -> MessageView {
         display: String::new(),
         sender: None,
         binary_bytes: None,
+        quiet: false,
     }
 }
 

@@ -229,9 +229,12 @@ async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Optio
             record.data.is_none().then_some(text),
         );
         if json {
-            print_json(
-                &json!({"offset": offset, "id": record.id, "sender": sender, "text": text, "at_ms": at_ms}),
-            )?;
+            let mut message =
+                json!({"offset": offset, "id": record.id, "sender": sender, "text": text, "at_ms": at_ms});
+            if record.headers.contains_key(wiber_protocol::chat_op::HEADER_QUIET) {
+                message["quiet"] = true.into();
+            }
+            print_json(&message)?;
         } else if !output::print(&format!(
             "{offset} {} {}\n",
             zoned_time(at_ms),

@@ -15,6 +15,8 @@ use tokio::time::Instant;
 use super::refusal::Refusal;
 use crate::app_figures::Cause;
 
+/// A socket reads no input while it has this many unanswered commands.
+pub(super) const MAX_COMMANDS: usize = 512;
 /// The burst size: a user can spend the allowance for this period all at once.
 const BURST_WINDOW: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);

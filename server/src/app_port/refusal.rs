@@ -63,6 +63,10 @@ impl Refusal {
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
     pub(super) const UNRECOVERABLE: Self = Self::uncounted(112, "unrecoverable position");
+    pub(super) const LOST_POSITION: Self = Self::uncounted(
+        112,
+        "unrecoverable position: the offset is deleted, past the end or of another epoch; load the newest history",
+    );
     pub(super) const CANNOT_TELL: Self = Self::uncounted(
         112,
         "unrecoverable position: the messages after `seen` are deleted or too many to search; load the history, and \

@@ -22,9 +22,9 @@ use super::{
     port::Port,
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
-    socket::Wakeups,
     store::SendOptions,
     user::User,
+    wakeups::Wakeups,
     wire::{
         command::{History, Request},
         reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, RpcResult},

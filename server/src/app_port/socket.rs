@@ -6,7 +6,6 @@
 
 mod commands;
 mod order;
-mod wakeups;
 
 use std::{
     future::poll_fn,
@@ -22,7 +21,6 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::Meter as _;
 
 use self::{commands::Commands, order::Scope};
-pub(super) use self::{commands::MAX_COMMANDS, wakeups::Wakeups};
 use super::{
     limits::WaitingRateLimit,
     refusal::Refusal,

@@ -226,7 +226,7 @@ impl Store {
     fn call_refusal(&self, error: &CallError) -> Refusal {
         match error {
             CallError::Declined(Declined::Denied) => Refusal::DENIED,
-            CallError::Declined(Declined::LostPosition) => Refusal::UNRECOVERABLE,
+            CallError::Declined(Declined::LostPosition) => Refusal::LOST_POSITION,
             CallError::Declined(Declined::CannotTell) => Refusal::CANNOT_TELL,
             CallError::Declined(Declined::NeedsSearch) => Refusal::too_fast(
                 Cause::Reads,

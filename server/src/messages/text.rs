@@ -2,7 +2,10 @@
 
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{DirectMessage, Publish, RecordLine};
-use wiber_protocol::conversation::{HEADER_SENDER, people_of, side_of};
+use wiber_protocol::{
+    chat_op::HEADER_QUIET,
+    conversation::{HEADER_SENDER, people_of, side_of},
+};
 
 fn sender(request: &PublishRequest) -> Option<&str> {
     request
@@ -68,6 +71,7 @@ pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
     MessageView {
         sender: record.headers.get(HEADER_SENDER).cloned(),
         binary_bytes: binary_bytes(&record),
+        quiet: record.headers.contains_key(HEADER_QUIET),
         kind: kind.to_owned(),
         offset: record.offset,
         timestamp,

@@ -110,7 +110,16 @@ async fn a_thousand_markers_take_a_few_commits_and_a_wrong_one_fails_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_and_a_restart() {
-    let mut cluster = Cluster::start_with(1, "limits: { max_tracked_records: 20 }\n");
+    for format in ["6", "7"] {
+        Box::pin(check_erasing(format)).await;
+    }
+}
+
+async fn check_erasing(format: &str) {
+    let mut cluster = Cluster::configure(1);
+    cluster.append_config("limits: { max_tracked_records: 20 }\n");
+    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", format);
+    cluster.start();
     for line in [
         "dm send ada bob SECRET",
         "dm read bob ada",
@@ -133,7 +142,8 @@ async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_an
     for text in ["SECRET", "0 dm:ada:bob", "1 dm:ada:bob"] {
         assert_eq!(files_with(&cluster, text), "", "{text}");
     }
-    assert_ne!(files_with(&cluster, "0 dm:bob:zoe"), "");
+    // Only format 6 has keys for markers.
+    assert_eq!(files_with(&cluster, "0 dm:bob:zoe").is_empty(), format == "7");
     cluster.kill_all();
     cluster.start_node(0);
     cluster.ok("status --wait 1m");

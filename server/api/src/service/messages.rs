@@ -60,6 +60,9 @@ pub struct MessageView {
     /// The size of the message in bytes. Only present if the message is not text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_bytes: Option<u64>,
+    /// Only present for a quiet message, which is never unread.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub quiet: bool,
 }
 
 /// The newest messages of a conversation, and whether they come from a strong or a local read.

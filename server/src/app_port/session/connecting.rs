@@ -8,11 +8,10 @@ use super::{Sdk, Session, subscribing::Subscription};
 use crate::{
     app_figures::Cause,
     app_port::{
-        limits::RefusingRateLimit,
+        limits::{MAX_COMMANDS, RefusingRateLimit},
         refusal::Refusal,
         rights::Right,
         roster::RegisteredSocket,
-        socket::MAX_COMMANDS,
         store::OpenedBy,
         token::{Claims, refuse_signed},
         user::User,

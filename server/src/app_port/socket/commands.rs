@@ -7,11 +7,10 @@ use std::{
 
 use futures_util::future::BoxFuture;
 
-use super::{Wakeups, order::Scope};
-use crate::app_port::refusal::Refusal;
+use super::order::Scope;
+use crate::app_port::{limits::MAX_COMMANDS, refusal::Refusal, wakeups::Wakeups};
 
-/// The socket reads no input while it has this many unanswered commands, or commands of this size in all.
-pub(crate) const MAX_COMMANDS: usize = 512;
+/// The socket reads no input while its unanswered commands have this size in all.
 const MAX_COMMAND_BYTES: usize = 256 << 10;
 /// Maximum number of running commands with a large answer. Further ones wait, and other commands pass them.
 const MAX_PAGES: usize = 8;

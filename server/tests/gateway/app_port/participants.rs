@@ -79,6 +79,11 @@ fn a_quiet_message_is_delivered_and_changes_nothing_in_the_list() {
         [0, 1].map(|at| history["publications"][at]["tags"]["quiet"].as_str()),
         [None, Some("true")]
     );
+    let history = rig.backend_request("GET", "/api/conversations/messages?person=ada&with=bob", "");
+    assert_eq!(
+        [0, 1].map(|at| history["messages"][at]["quiet"].as_bool()),
+        [None, Some(true)]
+    );
     let page = ada.call("conversations", &json!({})).unwrap();
     let row = &page["conversations"][1];
     assert_eq!(
@@ -105,10 +110,13 @@ fn the_total_and_the_rows_in_the_news_keep_to_the_rights_of_each_token() {
     for device in &mut devices {
         device.subscribe("#ada").unwrap();
     }
+    rig.publish("dm:ada:bot", "a job");
     send(&mut rig.user("bob", &json!({})), "hello", json!({})).unwrap();
     for (device, (total, text)) in devices.iter_mut().zip([(3, Some("hello")), (1, None)]) {
         let mut all_news = std::iter::repeat_with(|| device.next_push()["pub"]["data"].take());
         let news = all_news
+            .by_ref()
+            .inspect(|news| assert_ne!(news["channel"], "dm:ada:bot"))
             .find(|news| news["channel"] == CONVERSATION_TOPIC)
             .unwrap();
         let page = list(device);

@@ -290,7 +290,7 @@ fn lists_and_news_name_no_conversation_that_is_not_granted() {
         ["dm:ada:yes1", "dm:ada:yes2"]
     );
     let mut after = Value::Null;
-    for expected in [json!("yes2"), json!("yes1"), Value::Null] {
+    for expected in ["yes2", "yes1"] {
         let mut page = ada
             .call("conversations", &json!({"limit": 1, "after": after}))
             .unwrap();

@@ -42,20 +42,17 @@ impl Session {
     ) -> Result<Changes, ReadError> {
         let mut changes = self.changes(after).await?;
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
-        let names: BTreeSet<_> = changes.news.iter().map(|(news, _)| &*news.channel).collect();
-        let topics: Vec<_> = {
+        {
             let state = replica.state.read();
+            changes.news.retain(|(news, _)| !state.is_queue(&news.channel));
             changes.queues.retain(|topic| state.is_queue(topic));
             // Before log format 3, `apply` does not report new queues.
             if changes.lost || after.is_none() || replica.log_format.current() < 3 {
                 changes.queues = state.queue_names();
             }
-            names
-                .into_iter()
-                .filter(|topic| with_rows && !state.is_queue(topic))
-                .map(Into::into)
-                .collect()
-        };
+        }
+        let names: BTreeSet<_> = changes.news.iter().map(|(news, _)| &*news.channel).collect();
+        let topics: Vec<_> = names.into_iter().filter(|_| with_rows).map(Into::into).collect();
         if let Ok(rows) = summaries(&replica, &topics, &mut 0).await {
             changes.rows = rows;
             return Ok(changes);
