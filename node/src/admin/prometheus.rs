@@ -70,6 +70,12 @@ pub(super) async fn handle(
             help,
             report.failing_schedules(),
         );
+        page.write_single_metric(
+            Kind::Gauge,
+            "wiber_participants",
+            "The rows of people in conversations, each with a read marker.",
+            report.participant_count(),
+        );
         let has_failed = report.has_warning(crate::reload::RELOAD_WARNING_NAME);
         page.write_single_metric(
             Kind::Gauge,

@@ -84,6 +84,12 @@ impl Report {
         self.0.broker.troubles.lock().clone()
     }
 
+    /// Returns the number of rows of people in conversations.
+    pub fn participant_count(&self) -> u64 {
+        let replica = self.0.broker.replica.get();
+        replica.map_or(0, |replica| replica.state.read().topics.totals().participants)
+    }
+
     /// Returns the number of schedules whose runs are refused or overdue. Only the leader counts them.
     pub fn failing_schedules(&self) -> u64 {
         let failing = self

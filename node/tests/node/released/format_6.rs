@@ -23,7 +23,8 @@ fn the_markers_of_75adc23c_move_into_rows_and_into_a_new_backup() {
     cluster.switch_format();
     check_lists(&cluster);
     wait_for("the rows of four conversations", TIMEOUT, || {
-        (cluster.status(0)?["limits"]["participants"]["used"] == 8).then_some(())
+        let (_, metrics) = cluster.get(0, "/metrics")?;
+        metrics.contains("\nwiber_participants 8\n").then_some(())
     });
     check_lists(&cluster);
     check_lists(&restored_from(cluster, 1));

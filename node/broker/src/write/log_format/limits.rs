@@ -29,8 +29,7 @@ impl LogFormat {
             sleeping_jobs: fixed(sleepers, MAX_SLEEPERS),
             job_steps: fixed(steps, MAX_OPEN_STEPS),
             child_jobs: fixed(children, MAX_OPEN_CHILDREN),
-            participants: (state.log_format() >= wiber_protocol::chat_op::PARTICIPANTS_FORMAT)
-                .then(|| of(state.topics.totals().participants, max.topics.saturating_mul(2))),
+            participants: None,
         }
     }
 
@@ -57,8 +56,7 @@ impl LogFormat {
         limits
             .named()
             .into_iter()
-            // The warning about the topics stands for their participants, too.
-            .chain(limits.fixed().filter(|(name, _)| *name != "participants"))
+            .chain(limits.fixed())
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
             .map(|(name, LimitUse { used, max })| {
                 let way_out = match self.blocking_member(2).filter(|_| !self.is_format_2()) {

@@ -168,12 +168,14 @@ fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
         for command in [
             "TOPIC dm:ada:bob --set --retention done --keep-done 0",
             "GROUP dm:ada:bob bots --set --start",
+            "PULL dm:ada:bob bots --max 2",
             "ACK dm:ada:bob bots 2",
         ] {
             let answer = ask(cluster, 0, command).await.expect("an answer");
-            assert!(answer.starts_with("OK"), "{answer}");
+            assert!(!answer.starts_with("ERR"), "{answer}");
         }
         sleep(BEYOND_THE_WINDOW).await;
+        assert_eq!(send(&client, "c", 2, "hi").await, Ok((3, false)));
         assert_eq!(send(&client, "b", 1, "hi").await, Err(Some(Refusal::UnknownSeen)));
     });
     assert_eq!(outcome.failure, None);
