@@ -4,7 +4,7 @@ import { expect } from '@playwright/test';
 import { Centrifuge, type Subscription } from 'centrifuge';
 import { WebSocket } from 'ws';
 import { ADMIN } from '../fixtures/admin.ts';
-import { call, eventually, PATIENCE_MS, type Rig, range, retried, test } from './rig.ts';
+import { eventually, PATIENCE_MS, type Rig, range, retried, test } from './rig.ts';
 import { report } from './usage.ts';
 import { conversation } from './user.ts';
 
@@ -13,7 +13,12 @@ test.beforeEach(async ({ rig }) => {
   const { ids, ports } = rig.cluster;
   for (const [place, node] of ids.entries()) {
     for (const to of ids.filter((other) => other !== node)) {
-      await call(ports.nodes[place]! + ADMIN, '/faults/set', JSON.stringify({ kind: 'delay', node, to, amount: 10 }));
+      const answer = await fetch(`http://127.0.0.1:${ports.nodes[place]! + ADMIN}/faults/set`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ kind: 'delay', node, to, amount: 10 }),
+      });
+      expect(answer.status).toBe(200);
     }
   }
 });
