@@ -1,5 +1,6 @@
 // Users of the unmodified SDK, with its default timeouts, while the nodes are 20 ms apart. These trials compare times,
 // so they need an idle machine.
+import assert from 'node:assert/strict';
 import { expect } from '@playwright/test';
 import { Centrifuge, type Subscription } from 'centrifuge';
 import { WebSocket } from 'ws';
@@ -63,8 +64,15 @@ test('an overload of subscriptions ends by itself', async ({ rig }) => {
 });
 
 test('an overload of messages ends by itself, and each is stored once', async ({ rig }) => {
-  const pages = range(4_000).map((at) => new Page(rig, `writer${at}`, 0));
-  await eventually('all pages are connected', () => pages.every(({ client }) => client.state === 'connected'));
+  const pages: Page[] = [];
+  while (pages.length < 4_000) {
+    pages.push(...range(200).map((at) => new Page(rig, `writer${pages.length + at}`, 0)));
+    await eventually('the pages are connected', () => pages.every(({ connections }) => connections > 0));
+  }
+  // The nodes keep up with this process, unless they stall.
+  const signalNodes = (signal: string) => rig.pids([...rig.cluster.ids]).map((pid) => process.kill(pid, signal));
+  signalNodes('SIGSTOP');
+  setTimeout(signalNodes, 3_000, 'SIGCONT');
   let attempts = 0;
   const began = performance.now();
   await Promise.all(
@@ -74,10 +82,12 @@ test('an overload of messages ends by itself, and each is stored once', async ({
           attempts++;
           return client.rpc('send', { channel: conversation(`writer${at}`, 'shop'), id: `m${seen}`, data: 'hi', seen });
         });
-        expect(data.offset).toBe(seen + 1);
+        assert.equal(data.offset, seen + 1);
       }
     }),
   );
   report('until 4,000 users have sent five messages each', (performance.now() - began) / 1_000, 's');
   report('refused attempts', attempts - 5 * pages.length, '');
+  expect(attempts).toBeGreaterThan(5 * pages.length);
+  expect(pages.filter(({ connections }) => connections > 1)).toEqual([]);
 });
