@@ -168,13 +168,9 @@ impl Controls {
 
     /// Switches the log to a newer format. Returns the format before and after.
     pub async fn switch_format(&self, wanted: u32) -> Result<(u32, u32), SwitchError> {
-        self.0
-            .broker
-            .replica
-            .get()
-            .ok_or(SwitchError::NotLeading)?
-            .switch_format(wanted, "switch-format")
-            .await
+        let replica = self.0.broker.replica.get().ok_or(SwitchError::NotLeading)?;
+        replica.check_old_gateways(wanted).await?;
+        replica.switch_format(wanted, "switch-format").await
     }
 
     /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::cleaned_before`] has reached

@@ -1,7 +1,9 @@
 //! Switches a new cluster's log to the newest format. Also updates the settings in the log whenever the members'
 //! `cluster.yaml` files agree on different values.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use wiber_protocol::chat_op::PARTICIPANTS_FORMAT;
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -55,9 +57,20 @@ pub enum SwitchError {
     /// Some member is not known to support the format. The text says why.
     #[error("{0}")]
     Blocked(String),
+    #[error("a gateway of 0.4.0 at {0} serves users: upgrade it, and try again three seconds later")]
+    OldGateway(IpAddr),
 }
 
 impl Replica {
+    /// Fails if a gateway of 0.4.0 prevents a switch to the log format `wanted`.
+    pub(crate) async fn check_old_gateways(&self, wanted: u32) -> Result<(), SwitchError> {
+        if !(self.log_format.current() + 1..=wanted).contains(&PARTICIPANTS_FORMAT) {
+            return Ok(());
+        }
+        let found = self.log_format.old_gateways.find_any(self.started).await;
+        found.map_or(Ok(()), |address| Err(SwitchError::OldGateway(address)))
+    }
+
     /// Switches the cluster to the log format `wanted`. `command` names the operator's command that asked for the
     /// switch. Returns `(old format, new format)`.
     pub async fn switch_format(&self, wanted: u32, command: &'static str) -> Result<(u32, u32), SwitchError> {
@@ -65,13 +78,6 @@ impl Replica {
             return Err(SwitchError::NotLeading);
         };
         let (format, before) = (&self.log_format, self.log_format.current());
-        if (before + 1..=wanted).contains(&wiber_protocol::chat_op::PARTICIPANTS_FORMAT)
-            && let Some(address) = format.old_gateways.find(|_, _| true)
-        {
-            return Err(SwitchError::Blocked(format!(
-                "a gateway of 0.4.0 at {address} serves users: upgrade it, and try again three seconds later"
-            )));
-        }
         match format.switch(term, wanted, &SwitchCause::Operator(command)).await {
             Switch::Done => Ok((before, format.current())),
             Switch::Blocked => Err(SwitchError::Blocked(

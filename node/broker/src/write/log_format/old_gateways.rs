@@ -26,6 +26,12 @@ impl OldGateways {
         }
     }
 
+    /// Returns the address of any running gateway. A node that has just `started` first waits for their frames.
+    pub(crate) async fn find_any(&self, started: Instant) -> Option<IpAddr> {
+        tokio::time::sleep_until(started + SILENCE).await;
+        self.find(|_, _| true)
+    }
+
     /// Returns the address of a running gateway whose address and login pass `is_wanted`.
     pub(crate) fn find(&self, is_wanted: impl Fn(IpAddr, Option<&str>) -> bool) -> Option<IpAddr> {
         (self.0.lock().iter())
