@@ -147,7 +147,7 @@ async fn check_erasing(format: &str) {
     cluster.kill_all();
     cluster.start_node(0);
     cluster.ok("status --wait 1m");
-    assert!(client(&cluster).removal_of("ada").await.unwrap().at_ms > 0);
+    assert!(client(&cluster).removal_of("ada").await.expect("an answer").at_ms > 0);
     assert!(cluster.ok("dm list zoe").contains("bob: kept") && !cluster.ok("topics").contains("removed"));
 }
 

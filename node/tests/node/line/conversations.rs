@@ -136,7 +136,13 @@ fn check_hidden_markers(format: &str, third: &str) {
     wiber_testkit::wait_for("only messages are counted", wiber_testkit::TIMEOUT, || {
         (cluster.status(0)?["record_count"] == 15).then_some(())
     });
-    assert!(!cluster.status(0).unwrap().to_string().contains("read markers"));
+    assert!(
+        !cluster
+            .status(0)
+            .expect("a status")
+            .to_string()
+            .contains("read markers")
+    );
 }
 
 #[test]
