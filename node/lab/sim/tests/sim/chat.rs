@@ -163,17 +163,16 @@ fn a_message_that_never_arrived_is_stored_after_a_later_id_has_left_the_window()
 fn a_late_repeat_is_refused_if_a_worker_has_consumed_its_first_copy() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let client = connect(cluster).await;
-        assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
-        assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
-        for command in [
-            "TOPIC dm:ada:bob --set --retention done --keep-done 0",
-            "GROUP dm:ada:bob bots --set --start",
-            "PULL dm:ada:bob bots --max 2",
-            "ACK dm:ada:bob bots 2",
-        ] {
+        let run = async |command| {
             let answer = ask(cluster, 0, command).await.expect("an answer");
             assert!(!answer.starts_with("ERR"), "{answer}");
-        }
+        };
+        run("TOPIC dm:ada:bob --create --retention done --keep-done 0").await;
+        run("GROUP dm:ada:bob bots --set --start").await;
+        assert_eq!(send(&client, "a", 0, "hi").await, Ok((1, false)));
+        assert_eq!(send(&client, "b", 1, "hi").await, Ok((2, false)));
+        run("PULL dm:ada:bob bots --max 2").await;
+        run("ACK dm:ada:bob bots 2").await;
         sleep(BEYOND_THE_WINDOW).await;
         assert_eq!(send(&client, "c", 2, "hi").await, Ok((3, false)));
         assert_eq!(send(&client, "b", 1, "hi").await, Err(Some(Refusal::UnknownSeen)));
