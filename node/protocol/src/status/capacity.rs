@@ -49,9 +49,6 @@ pub struct LimitsStatus {
     pub job_steps: Option<LimitUse>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child_jobs: Option<LimitUse>,
-    /// The rows of people in conversations, from log format 7 on. The limit is twice that of the topics.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub participants: Option<LimitUse>,
 }
 
 /// A count and its limit.
@@ -69,7 +66,6 @@ impl LimitsStatus {
             ("sleeping_jobs", self.sleeping_jobs),
             ("job_steps", self.job_steps),
             ("child_jobs", self.child_jobs),
-            ("participants", self.participants),
         ];
         all.into_iter().filter_map(|(name, limit)| Some((name, limit?)))
     }

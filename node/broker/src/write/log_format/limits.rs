@@ -29,7 +29,6 @@ impl LogFormat {
             sleeping_jobs: fixed(sleepers, MAX_SLEEPERS),
             job_steps: fixed(steps, MAX_OPEN_STEPS),
             child_jobs: fixed(children, MAX_OPEN_CHILDREN),
-            participants: None,
         }
     }
 
