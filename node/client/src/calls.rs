@@ -204,7 +204,7 @@ impl Inner {
             if let Some(denial) = reasons.denial(self.nodes.count()) {
                 return Err(CallError::Rejected(denial));
             }
-            // A plain direct message has another way through old nodes, so it need not look for a new one.
+            // Old nodes accept a plain direct message as a publish, so stop looking for an upgraded node.
             if has_old && !is_open && matches!(&*call, Call::Send(message) if is_plain(message)) {
                 return Err(CallError::OldNodes);
             }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const MAX_WAIT: Duration = Duration::from_millis(50);
 /// Markers wait only if two other batches have come within this time.
 const RECENT: Duration = Duration::from_millis(500);
-/// This many markers are worth a commit of their own.
+/// A batch with this many markers is committed without a wait.
 const ENOUGH_MARKERS: usize = 8;
 /// Each further wait in vain makes four times as many batches go without a wait, up to this power of four.
 const MAX_MISSES: u32 = 4;
@@ -30,7 +30,7 @@ pub(super) struct MarkerWaits {
     others_at: [Option<Instant>; 2],
     /// Set while a batch waits.
     until: Option<Instant>,
-    /// How many waits in a row were in vain.
+    /// How many waits in a row have timed out.
     misses: u32,
     /// How many of the next batches of markers go without a wait.
     skips: u32,

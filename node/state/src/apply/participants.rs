@@ -66,7 +66,7 @@ impl State {
         let side = side_of(&record.topic, record.header(HEADER_SENDER)?);
         let is_replaced = seen.created.is_some() && seen.created != topic.map(|topic| topic.created_index);
         let has_unsearched = topic.is_some_and(|topic| topic.offsets_sent_by(side).end - 1 > seen.searched);
-        // A deletion puts the topic's ids out of the window's reach.
+        // After a topic is deleted, the dedup window no longer finds its earlier ids.
         let may_be_deleted =
             topic.is_some_and(|topic| topic.generation() > 0 && topic.log_start_offset > seen.searched + 1);
         let is_covered =

@@ -57,7 +57,7 @@ impl Session {
             changes.rows = rows;
             return Ok(changes);
         }
-        // One unreadable message must not stop the news of all users, or take their rows.
+        // Load each row separately, so that an unreadable message removes only its own row from the news.
         for topic in topics.chunks(1) {
             match Box::pin(summaries(&replica, topic, &mut 0)).await {
                 Ok(row) => changes.rows.extend(row),
