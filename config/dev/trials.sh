@@ -14,6 +14,12 @@ trials() {
   step backups "Backups, moves from nats-server and large messages (20 GB of disk)" backups_and_moves --trials --gigabytes 5
   need_npm
   WIBER_ROUNDS=5 step live "Sockets and users through kills, and beside a user who floods" playwright_project live-trials
+  if has nft && has ip && unshare --net true 2>/dev/null; then
+    step stale "Users through cuts, freezes and slow links" \
+      unshare --net sh -c 'ip link set lo up && cd end2end && playwright test --project=live-trials stale.trial'
+  else
+    say "Skipping the users through cuts and slow links: they need Linux, root, ip and nft"
+  fi
   need_library_tools
   step orders "1,000 orders with steps, while workers and leaders are killed" \
     env WIBER_ORDERS=1000 pytest --quiet -rP --show-capture=stdout -p no:cacheprovider node/sdk/tests/test_orders.py
@@ -26,6 +32,7 @@ trials() {
   step full-queue "Simulating 200 queues on full disks" "$programs/wiber-sim" --full-queue --seeds 200
   step steps "Simulating 300 clusters with steps and children" "$programs/wiber-sim" --steps --seeds 300
   step chat "Simulating 200 clusters in which people talk" "$programs/wiber-sim" --chat --seeds 200
+  step gateway "Simulating 1,000 gateways" "$programs/wiber-sim" --gateway --seeds 1000
   step pairs "Simulating 180 clusters with pairs of features" "$programs/wiber-sim" --pairs --seeds 180
   step restore-queue "Simulating 300 restores of a queue" "$programs/wiber-sim" --restore-queue --seeds 300
   step sim "Simulating 1,000 clusters" "$programs/wiber-sim" --seeds 1000

@@ -172,11 +172,15 @@ impl AppPort {
         figures.max_sockets.store(max_sockets, Relaxed);
         let port = Arc::new_cyclic(|port: &Weak<Port>| {
             let port = port.clone();
-            let people = People::start(parts.client.clone(), move |event| {
-                if let Some(port) = port.upgrade() {
-                    port.roster.dispatch_event(&port.store, &event);
-                }
-            });
+            let people = People::start(
+                parts.client.clone(),
+                parts.messages.feeds.witness.clone(),
+                move |event| {
+                    if let Some(port) = port.upgrade() {
+                        port.roster.dispatch_event(&port.store, &event);
+                    }
+                },
+            );
             Port {
                 keys: self.keys,
                 store: Store::new(

@@ -28,7 +28,7 @@ use wiber_telemetry::metrics::{Kind, Page};
 
 use self::{budget::Budget, places::WaitingPlaces};
 pub(crate) use self::{
-    connection::{Charge, Connection, RequestGuard},
+    connection::{Connection, RequestGuard},
     places::Waiting,
     socket::CountedSocket,
 };

@@ -13,7 +13,6 @@
 //! | [`recording`] | keeps the view's last ten minutes, for rewinding and saving |
 //! | [`activity`], [`invariants`] | keep each node's recent times, and check the nodes' reports against each other |
 //! | [`messages`] | publishes and reads messages through the client library |
-//! | [`feeds`] | reads each topic once for all sockets and event streams |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
 //! | [`app_port`], [`app_figures`] | the port for applications' users, and its counters |
 //! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
@@ -39,7 +38,6 @@ mod cluster;
 mod connection_limits;
 mod connections;
 mod faults;
-mod feeds;
 mod gateway;
 mod goals;
 mod http;

@@ -2,7 +2,10 @@
 
 mod text;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tokio::time::timeout;
 use wiber_api::service::{HISTORY_LIMIT, HistoryPage, PublishReport, PublishRequest, ServiceError};
@@ -11,14 +14,11 @@ use wiber_client::{
     LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
     tails::{EndError, TopicEnd},
 };
+use wiber_feeds::{Feeds, Reader};
 
 pub(crate) use self::text::message_view;
 use self::text::{direct_message, exact_publish, stored_text};
-use crate::{
-    cluster::Cluster,
-    connections::Connection,
-    feeds::{Feeds, Reader},
-};
+use crate::{cluster::Cluster, connections::Connection};
 
 /// Timeout for publishing a message or changing a consumer group. It is longer than a failover, so a request can still
 /// succeed on the new leader.
@@ -65,14 +65,27 @@ pub(crate) struct Messages {
     connection: Arc<Connection>,
 }
 
+async fn end_readers_of_replaced_clusters(feeds: Weak<Feeds>, cluster: Cluster) {
+    loop {
+        cluster.wait_until_recreated().await;
+        let Some(feeds) = feeds.upgrade() else { return };
+        feeds.end_readers();
+    }
+}
+
 impl Messages {
     /// Creates the handle. `connection` provides the memory budget for reads that belong to no single client.
     pub(crate) fn new(client: &Client, cluster: Cluster, connection: Arc<Connection>) -> Self {
         let client = client.metered(connection.clone());
+        let feeds = Feeds::start(client.clone());
+        tokio::spawn(end_readers_of_replaced_clusters(
+            Arc::downgrade(&feeds),
+            cluster.clone(),
+        ));
         Self {
-            feeds: Feeds::start(client.clone(), cluster.clone()),
             client,
             cluster,
+            feeds,
             connection,
         }
     }

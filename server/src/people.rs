@@ -4,7 +4,14 @@
 
 mod presence;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -12,10 +19,8 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout_at},
 };
-use wiber_client::{
-    Client, Relay, RelayEvent,
-    calls::{CallError, NewsCursor},
-};
+use wiber_client::{Client, Relay, RelayEvent, calls::CallError, witness::Witness};
+use wiber_feeds::{NewsEvent, follow_news};
 pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
     calls::{Call, Changes, Reply, Summary},
@@ -28,12 +33,11 @@ use wiber_protocol::{
 pub(crate) use self::presence::SocketIdentity;
 use self::presence::{NoticeKind, Presence};
 
-/// Changes to presence are batched for this long, and so are the news of a gateway without users.
+/// Changes to presence are batched for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of presence frames that are sent per round. This limits presence traffic to 6 MB a second. Further
 /// changes wait for the next round.
 const FRAMES_PER_ROUND: usize = 4;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a user waits for the first contact between this gateway and the cluster, and for the check of removals.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -53,6 +57,8 @@ pub(crate) enum Event<'a> {
     NewsLost,
     /// Some users were removed. Call [`People::is_removed`] to check a particular user.
     Removal,
+    /// News and removals are overdue, so all users must look for another gateway.
+    Stale,
     Join {
         channel: &'a str,
         who: &'a SocketIdentity,
@@ -113,6 +119,7 @@ struct Shared {
     removals: Mutex<HashMap<[u8; 16], i64>>,
     /// Whether the gateway has begun to follow changes to conversations. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
+    is_stale: AtomicBool,
     /// Why the last request for news has failed, if it has.
     failure: Mutex<Option<CallError>>,
     presence: Mutex<Presence>,
@@ -154,10 +161,15 @@ type Sink = Arc<dyn Fn(Event<'_>) + Send + Sync>;
 
 impl People {
     /// Starts the tasks. Only these tasks call `sink`, and they hold no lock during the call. `sink` must not block.
-    pub(crate) fn start(client: Client, sink: impl Fn(Event<'_>) + Send + Sync + 'static) -> Self {
+    pub(crate) fn start(
+        client: Client,
+        witness: Witness,
+        sink: impl Fn(Event<'_>) + Send + Sync + 'static,
+    ) -> Self {
         let shared = Arc::new(Shared {
             client,
             removals: Mutex::default(),
+            is_stale: AtomicBool::new(false),
             failure: Mutex::default(),
             follows_news: watch::Sender::new(false),
             presence: Mutex::new(Presence::new(rand::random())),
@@ -165,7 +177,7 @@ impl People {
             presence_caught_up: Notify::new(),
         });
         let (mut tasks, sink): (_, Sink) = (JoinSet::new(), Arc::new(sink));
-        tasks.spawn(shared.clone().follow_news(sink.clone()));
+        tasks.spawn(shared.clone().follow_news(witness, sink.clone()));
         tasks.spawn(shared.clone().exchange_presence(sink));
         Self {
             shared,
@@ -199,12 +211,17 @@ impl People {
             .ok_or(NotAdmitted::Removed)
     }
 
+    /// Returns whether news and removals are [overdue](wiber_client::witness::STALE_AFTER).
+    pub(crate) fn is_stale(&self) -> bool {
+        self.shared.is_stale.load(SeqCst)
+    }
+
     /// Returns why the gateway gets no news, and so admits nobody.
     pub(crate) fn outage(&self) -> Option<UserOutage> {
-        self.shared.failure.lock().as_ref().map(|error| match error {
-            CallError::Rejected(reason) if denial::is_any(reason) => UserOutage::Rights,
-            _ => UserOutage::Unavailable,
-        })
+        match &*self.shared.failure.lock() {
+            Some(CallError::Rejected(reason)) if denial::is_any(reason) => Some(UserOutage::Rights),
+            failure => (failure.is_some() || self.is_stale()).then_some(UserOutage::Unavailable),
+        }
     }
 
     /// Returns whether the gateway reaches only nodes that cannot serve its users.
@@ -265,34 +282,32 @@ impl People {
 }
 
 impl Shared {
-    async fn follow_news(self: Arc<Self>, sink: Sink) {
-        let (mut cursor, mut failures) = (NewsCursor::default(), 0_u64);
-        loop {
-            let has_users = || self.presence.lock().has_sockets();
-            let next = self.client.next_changes(&mut cursor, has_users).await;
-            *self.failure.lock() = next.as_ref().err().cloned();
-            match next {
-                Ok(page) => {
-                    failures = 0;
-                    self.follows_news.send_replace(true);
-                    self.dispatch_news(page, &sink);
-                    if !has_users() {
-                        sleep(BATCH_INTERVAL).await;
-                    }
+    async fn follow_news(self: Arc<Self>, witness: Witness, sink: Sink) {
+        let (has_users, mut failures) = (|| self.presence.lock().has_sockets(), 0_u64);
+        let handle = |event| match event {
+            NewsEvent::Page(page) => {
+                (*self.failure.lock(), failures) = (None, 0);
+                self.follows_news.send_replace(true);
+                self.dispatch_news(page, &sink);
+            }
+            NewsEvent::Failed(error) => {
+                failures += 1;
+                // Warn only at the second failure, because a single failure is normal while the nodes start or elect a
+                // leader.
+                if failures == 2 {
+                    tracing::warn!("users cannot connect, and get no news of their conversations: {error}");
                 }
-                Err(error) => {
-                    failures += 1;
-                    // Warn only at the second failure, because a single failure is normal while the nodes start or
-                    // elect a leader.
-                    if failures == 2 {
-                        tracing::warn!(
-                            "users cannot connect, and get no news of their conversations: {error}"
-                        );
-                    }
-                    sleep(RETRY_PAUSE).await;
+                *self.failure.lock() = Some(error);
+            }
+            NewsEvent::Stale(is_stale) => {
+                self.is_stale.store(is_stale, SeqCst);
+                if is_stale {
+                    sink(Event::Stale);
                 }
             }
-        }
+            NewsEvent::Rewound => self.removals.lock().clear(),
+        };
+        follow_news(&self.client, &witness, has_users, handle).await;
     }
 
     fn dispatch_news(&self, page: Changes, sink: &Sink) {

@@ -37,6 +37,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tungstenite::handshake::derive_accept_key;
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 use wiber_client::RecordDetails;
+use wiber_feeds::{Encoding, Record};
 
 use self::pump::Pump;
 pub(crate) use self::{
@@ -46,7 +47,6 @@ pub(crate) use self::{
 };
 use crate::{
     connections::{Connection, Waiting},
-    feeds::{Encoding, Record},
     openapi::{Describe, Operation, Routes, Section},
     reach::Grant,
     request::{ApiError, GatewayState},

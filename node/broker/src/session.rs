@@ -18,6 +18,7 @@ mod job_requests;
 mod jobs;
 mod listing;
 mod overview;
+mod position;
 mod reading;
 mod relay;
 mod report;

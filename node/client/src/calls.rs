@@ -26,6 +26,8 @@ use crate::{
 /// A user's message is not sent with less time than this left. Its timeout would revoke a connection that all users
 /// share, although the node may be healthy.
 const MIN_SEND_TIME: Duration = Duration::from_secs(1);
+/// How long the news come from another node, after they have fallen behind.
+const DETOUR_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -46,7 +48,25 @@ pub enum CallError {
 
 /// A reader's position in the news, and the cluster in which it holds.
 #[derive(Debug, Default)]
-pub struct NewsCursor(Option<(NewsPosition, Option<ClusterId>)>);
+pub struct NewsCursor {
+    place: Option<(NewsPosition, Option<ClusterId>)>,
+    is_lost: bool,
+    /// A node that is asked instead of the leader, and until when.
+    detour: Option<(usize, Instant)>,
+}
+
+impl NewsCursor {
+    /// Returns the cluster, and the log index up to which the reader has the news.
+    pub fn place(&self) -> Option<(Option<&str>, u64)> {
+        let (at, cluster) = self.place.as_ref()?;
+        Some((cluster.as_deref(), at.log_index))
+    }
+
+    /// Gives the position up. The next page reports a loss, and all removals follow.
+    pub fn lose(&mut self) {
+        (self.place, self.is_lost) = (None, true);
+    }
+}
 
 impl Client {
     /// Makes a call other than [`Call::Send`], and adds its cost to `cost`. `pick` takes the expected kind of reply.
@@ -57,7 +77,7 @@ impl Client {
         cost: &mut u64,
         pick: fn(Reply) -> Option<T>,
     ) -> Result<T, CallError> {
-        let (reply, _) = self.inner.call_for_reply(call, until, cost).await?;
+        let (reply, _) = self.inner.call_for_reply(call, None, until, cost).await?;
         pick(reply).ok_or_else(wrong_reply)
     }
 
@@ -80,7 +100,11 @@ impl Client {
             Reply::Line(line) => self.inner.judge_attempt(&id, None, &line, may_be_stored).map(Ok),
             _ => Outcome::Done(Err(wrong_reply())),
         };
-        Ok(self.inner.call(Call::Send(message), until, cost, judge).await?.0)
+        Ok(self
+            .inner
+            .call(Call::Send(message), None, until, cost, judge)
+            .await?
+            .0)
     }
 
     /// Waits up to a second for the changes after `cursor`, and moves the cursor. The first call only sets it. The
@@ -90,28 +114,44 @@ impl Client {
         cursor: &mut NewsCursor,
         wants_rows: impl Fn() -> bool,
     ) -> Result<Changes, CallError> {
+        cursor.detour.take_if(|(_, until)| *until <= Instant::now());
+        let first = cursor.detour.map(|(node, _)| node);
         let ask = async |after, with_rows| {
             let until = Instant::now() + self.inner.options.read_timeout;
             match self
                 .inner
-                .call_for_reply(Call::News { after, with_rows }, until, &mut 0)
+                .call_for_reply(Call::News { after, with_rows }, first, until, &mut 0)
                 .await?
             {
                 (Reply::News(changes), cluster) => Ok((changes, cluster)),
                 _ => Err(wrong_reply()),
             }
         };
-        let (after, with_rows) = (cursor.0.as_ref().map(|(at, _)| *at), wants_rows());
-        let (mut changes, mut cluster) = ask(after, with_rows).await?;
+        let (after, with_rows) = (cursor.place.as_ref().map(|(at, _)| *at), wants_rows());
+        // Do not stay on a detour that fails.
+        let (mut changes, mut cluster) = ask(after, with_rows)
+            .await
+            .inspect_err(|_| cursor.detour = None)?;
         if !with_rows && !changes.news.is_empty() && wants_rows() {
             (changes, cluster) = ask(after, true).await?;
         }
-        if cursor.0.as_ref().is_some_and(|(_, known)| *known != cluster) {
+        if cursor.place.as_ref().is_some_and(|(_, known)| *known != cluster) {
+            cursor.lose();
             (changes, cluster) = ask(None, false).await?;
+        }
+        if std::mem::take(&mut cursor.is_lost) {
             (changes.lost, changes.next.removals) = (true, 0);
         }
-        cursor.0 = Some((changes.next, cluster));
+        cursor.place = Some((changes.next, cluster));
         Ok(changes)
+    }
+
+    /// Lets `cursor` get its news from another node for a while.
+    pub fn move_news(&self, cursor: &mut NewsCursor) {
+        let from = cursor
+            .detour
+            .map_or(self.inner.called.load(Relaxed), |(node, _)| node);
+        cursor.detour = Some((self.inner.next_node_after(from), Instant::now() + DETOUR_TIME));
     }
 }
 
@@ -138,6 +178,7 @@ impl Inner {
     async fn call_for_reply(
         &self,
         call: Call,
+        first: Option<usize>,
         until: Instant,
         cost: &mut u64,
     ) -> Result<(Reply, Option<ClusterId>), CallError> {
@@ -148,13 +189,14 @@ impl Inner {
             Reply::Line(line) => self.judge_failure(&line),
             reply => Outcome::Done(Ok(reply)),
         };
-        self.call(call, until, cost, judge).await
+        self.call(call, first, until, cost, judge).await
     }
 
-    /// Tries one node after the other until `until`. `judge` also learns whether an earlier attempt may have taken effect.
+    /// Tries one node after the other until `until`, beginning with `first` or the leader. `judge` also learns whether an earlier attempt may have taken effect.
     async fn call<T>(
         &self,
         call: Call,
+        first: Option<usize>,
         until: Instant,
         cost: &mut u64,
         judge: impl Fn(Reply, bool) -> Outcome<Result<T, CallError>>,
@@ -162,7 +204,11 @@ impl Inner {
         call.check()
             .map_err(|error| CallError::Rejected(error.to_string()))?;
         let (call, mut backoff, mut reasons) = (Arc::new(call), self.backoff(), Reasons::default());
-        let (mut node, mut attempts) = (self.nodes.first_used_from(self.called.load(Relaxed)), 0);
+        let (mut node, mut attempts) = (
+            self.nodes
+                .first_used_from(first.unwrap_or(self.called.load(Relaxed))),
+            0,
+        );
         let (mut is_open, mut has_old, mut has_new) = (false, false, false);
         let needed = if is_users_message(&call) {
             MIN_SEND_TIME

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     calls::{Declined, NewMessage, Position},
     conversation::{ConversationPage, HEADER_SENDER, Mark, topic_of},
@@ -24,8 +25,8 @@ use crate::{
 
 /// How long [`Client::send_direct`] waits for the sender's read marker to be updated.
 const READ_MARKER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A conversation watch checks whether its node is up to date after the node has been silent for this many
-/// [`crate::ClientOptions::keepalive`] intervals.
+/// A conversation watch checks whether its node is up to date each time that this many
+/// [`crate::ClientOptions::keepalive`] intervals have passed.
 const KEEPALIVES_BEFORE_PROBE: u32 = 2;
 
 /// A message from one person to another, for [`Client::send_direct`].
@@ -169,7 +170,7 @@ impl Client {
             probe: ConversationCommand::List(probe).line()?,
             client: self.clone(),
             node: self.inner.preferred_node(),
-            wire: None,
+            connection: None,
             backoff: self.inner.backoff(),
         })
     }
@@ -206,7 +207,8 @@ pub struct ConversationWatch {
     /// up-to-date node answers. The request needs no access right.
     probe: Vec<u8>,
     node: usize,
-    wire: Option<Wire>,
+    /// The connection, and the task that ends when its node is outdated. A node that is behind can still send pages.
+    connection: Option<(Wire, AbortOnDropHandle<Reason>)>,
     backoff: Backoff,
 }
 
@@ -216,19 +218,21 @@ impl ConversationWatch {
     pub async fn next(&mut self) -> Result<ConversationPage, ReadError> {
         let (inner, mut reasons) = (&self.client.inner, Reasons::default());
         for _ in 0..=inner.nodes.count() {
-            let reply = match &mut self.wire {
-                Some(wire) => tokio::select! {
+            let reply = match &mut self.connection {
+                Some((wire, outdated)) => tokio::select! {
                     biased;
+                    reason = outdated => Err(reason.unwrap_or_else(|error| Reason::Said(error.to_string()))),
                     line = wire.next() => match line {
                         Ok(line) => judge_reply(&String::from_utf8_lossy(&line), parse_page)?,
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
-                    reason = Box::pin(self.client.await_outdated(self.node, &self.probe)) => Err(reason),
                 },
                 None => Box::pin(self.client.ask_on_new_connection(self.node, &self.line))
                     .await?
                     .map(|(reply, wire)| {
-                        self.wire = Some(wire);
+                        let (client, node, probe) = (self.client.clone(), self.node, self.probe.clone());
+                        let outdated = tokio::spawn(async move { client.await_outdated(node, &probe).await });
+                        self.connection = Some((wire, AbortOnDropHandle::new(outdated)));
                         reply
                     }),
             };
@@ -239,7 +243,7 @@ impl ConversationWatch {
                 }
                 Err(reason) => reasons.record_no_effect(self.node, reason),
             }
-            (self.wire, self.node) = (None, inner.next_node_after(self.node));
+            (self.connection, self.node) = (None, inner.next_node_after(self.node));
             sleep(self.backoff.next()).await;
         }
         Err(ReadError::Unavailable(inner.format_reasons(&reasons)))

@@ -88,6 +88,9 @@ mod subscribe;
 pub mod tails;
 mod topic_change;
 mod wire;
+// For use by the gateway only. This module may change with any release.
+#[doc(hidden)]
+pub mod witness;
 
 use std::sync::{
     Arc, Mutex,
@@ -315,6 +318,12 @@ impl Inner {
 
     fn next_node_after(&self, node: usize) -> usize {
         self.nodes.first_used_from(node + 1)
+    }
+
+    /// Returns where a reader goes whose `node` is behind, given a node that is `current`. `None` if there is no other.
+    fn node_instead_of(&self, node: usize, current: usize) -> Option<usize> {
+        let others = [self.nodes.first_used_from(current), self.next_node_after(node)];
+        others.into_iter().find(|other| *other != node)
     }
 
     fn make_id(&self) -> String {

@@ -36,6 +36,10 @@ impl Reason {
     pub(crate) fn no_answer_in_time() -> Self {
         Self::Silent("no answer in time".to_owned())
     }
+
+    pub(crate) fn behind_the_cluster() -> Self {
+        Self::Said("has not delivered the newest records in time".to_owned())
+    }
 }
 
 impl ConnectionError {

@@ -23,9 +23,9 @@ use wiber_protocol::{
 use self::{
     order::ReorderBuffer,
     position::Position,
-    task::{DeletionLines, SubscriptionTask},
+    task::{Audited, DeletionLines, SubscriptionTask},
 };
-use crate::{Client, Detailed, Inner, Meter, Restart, detailed::Queued, origin::Origin};
+use crate::{Client, Detailed, Inner, Meter, Restart, detailed::Queued, origin::Origin, witness::Witness};
 
 /// Maximum number of events that wait for the consumer. When this many wait, the subscription stops receiving.
 const MAX_WAITING_EVENTS: usize = 64;
@@ -144,6 +144,12 @@ impl Subscribe {
         Ok((!self.table && self.order.is_none()).then_some((pattern, keys, self.start)))
     }
 
+    /// Returns whether the subscription is to a pattern of topics.
+    #[doc(hidden)]
+    pub fn is_pattern(&self) -> bool {
+        Pattern::new(&self.pattern).is_ok_and(|pattern| !pattern.is_literal())
+    }
+
     /// Checks the subscription, and parses its patterns.
     fn parse(&self) -> Result<(Pattern, Option<Keys>), LineError> {
         let subscribe = SubscribeCommand {
@@ -220,6 +226,7 @@ impl Subscription {
         client: &Arc<Inner>,
         subscribe: &Subscribe,
         meter: Option<Arc<dyn Meter>>,
+        audited: Option<Box<Audited>>,
     ) -> Result<Self, LineError> {
         let (pattern, keys) = subscribe.parse()?;
         let (events, receiver) = mpsc::channel(MAX_WAITING_EVENTS);
@@ -239,6 +246,7 @@ impl Subscription {
                 .order
                 .map(|hold| ReorderBuffer::new(hold, meter.clone())),
             table_end: subscribe.table.then_some(0),
+            audited,
             events,
             meter,
         };
@@ -301,7 +309,24 @@ impl Client {
     /// # Errors
     /// If the subscription is invalid: a wrong name or pattern, or a pattern with keys or with an offset as its start.
     pub fn subscribe_to(&self, subscribe: &Subscribe) -> Result<Subscription, LineError> {
-        Subscription::open(&self.inner, subscribe, self.meter.clone())
+        Subscription::open(&self.inner, subscribe, self.meter.clone(), None)
+    }
+
+    /// Like [`Self::subscribe_to`], and reports `Disconnected` with [`crate::witness::NOT_CURRENT`] while the subscription
+    /// is stale. Unless its start `is_near_end`, it may take any time to catch up.
+    #[doc(hidden)]
+    pub fn subscribe_audited(
+        &self,
+        subscribe: &Subscribe,
+        witness: &Witness,
+        is_near_end: bool,
+    ) -> Result<Subscription, LineError> {
+        Subscription::open(
+            &self.inner,
+            subscribe,
+            self.meter.clone(),
+            Some(Audited::new(witness, !is_near_end)),
+        )
     }
 
     /// Subscribes to `topic`. Starts at the offset `from`, or with the next record published if `from` is `None`.

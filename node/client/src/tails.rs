@@ -12,7 +12,10 @@ mod trunk;
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
     conversation::people_of,
@@ -25,6 +28,7 @@ use self::{
 };
 use crate::{
     Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
+    witness::Witness,
 };
 
 /// Maximum number of subscriptions on one shared connection. It stays below the 1,024 that a node allows. Beyond this
@@ -67,6 +71,8 @@ pub enum TailEvent {
     Record(Box<RecordDetails>),
     /// The connection was lost for this reason. The subscription reconnects by itself.
     Disconnected(Arc<str>),
+    /// `true` if the subscription has become [stale](crate::witness::STALE_AFTER), and `false` if it is current again.
+    Stale(bool),
     /// The subscription has ended, and no event follows. `Some` means that the topic's offsets have restarted. `None`
     /// means that the node refused the subscription; to learn why, open an ordinary subscription.
     Ended(Option<Restart>),
@@ -75,6 +81,7 @@ pub enum TailEvent {
 /// The tails of one client.
 pub struct Tails {
     client: Arc<Inner>,
+    witness: Witness,
     questions: mpsc::Sender<ends::EndRequest>,
     trunks: Mutex<Trunks>,
     _answering: AbortOnDropHandle<()>,
@@ -96,10 +103,11 @@ pub struct Tail {
 }
 
 impl Tails {
-    pub fn new(client: &Client) -> Self {
+    pub fn new(client: &Client, witness: Witness) -> Self {
         let (questions, asked) = mpsc::channel(ends::MAX_BATCHED_REQUESTS);
         Self {
             client: client.inner.clone(),
+            witness,
             questions,
             trunks: Mutex::default(),
             _answering: AbortOnDropHandle::new(tokio::spawn(ends::serve_end_requests(
@@ -153,7 +161,7 @@ impl Tails {
             .filter_map(Weak::upgrade)
             .find(|trunk| trunk.first_node == node);
         let trunk = found.unwrap_or_else(|| {
-            let trunk = Arc::new(Trunk::open(self.client.clone(), node));
+            let trunk = Arc::new(Trunk::open(self.client.clone(), &self.witness, node));
             trunks.open.push(Arc::downgrade(&trunk));
             // Keep a new connection for a while, so that short subscriptions do not open one each.
             let (kept, pause) = (trunk.clone(), tokio::time::sleep(self.client.options.keepalive));
@@ -163,7 +171,7 @@ impl Tails {
             });
             trunk
         });
-        let followed = Box::new(TailState::new(id, end, Box::new(tell)));
+        let followed = Box::new(TailState::new(id, end, Instant::now(), Box::new(tell)));
         trunk.queue_change(TailChange::Add(topic.clone(), followed));
         Tail { trunk, topic, id }
     }

@@ -33,6 +33,7 @@ pub mod members;
 pub mod membership;
 pub mod overview;
 pub mod pattern;
+pub mod position;
 pub mod probe;
 pub mod progress;
 pub mod quantity;

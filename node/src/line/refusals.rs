@@ -14,7 +14,7 @@ const DISK_FULL: &str = "the leader's disk is full, or those of its followers: t
 const TOO_MANY_RETRYING: &str =
     "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
 const KEYED_CHILDREN: &str = "the queue has children that may have keys, and which could wait for their own parents under the order key; let those parents end or cancel them, also the dead ones, and give new children no key";
-const UNIQUE_JOBS_RUN: &str = "jobs with unique names are running, and a move would let other jobs of these names start beside them; pause the queue, and move it when they have ended";
+const UNIQUE_JOBS_RUN: &str = "jobs with unique names are running, and this change would let other jobs of these names start beside them; cancel these jobs or their replacements, or repeat the change when they have ended";
 const NEEDS_LANES: &str = "this setting is about lanes, and there are none; set lanes to 1, or use rate or max_running, which limit all jobs together";
 const NO_LANE: &str =
     "no job can be in this lane: a lane has only as many dot-separated parts as the setting lanes says";

@@ -7,6 +7,7 @@ mod groups;
 mod job_requests;
 mod jobs;
 mod people;
+mod position;
 mod publishes;
 mod reads;
 mod schedules;
@@ -29,6 +30,7 @@ use wiber_protocol::{
     },
     pattern::Pattern,
     people::PeopleCommand,
+    position::PositionCommand,
     revocation::ConnectionName,
 };
 
@@ -37,6 +39,7 @@ use super::{
     order::Progress,
     pages::{Pages, QueuedPage, RecordFormat},
     refusals,
+    subscription::Sent,
     verbs::{self, Request},
 };
 use crate::{
@@ -72,6 +75,7 @@ pub(super) enum PendingReply {
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
     Refusing(Refusing),
+    Position(Box<PositionCommand>),
     Jobs(Box<JobsCommand>),
     Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
@@ -184,6 +188,8 @@ struct Subscribed {
     task: AbortHandle,
     /// The group's name and this subscription's membership in the group. `None` for a subscription without a group.
     membership: Option<(String, Membership)>,
+    /// `None` unless the subscription delivers records in the log's order.
+    sent: Option<Arc<Sent>>,
 }
 
 impl Drop for Subscribed {
@@ -226,6 +232,9 @@ impl Responder<'_> {
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
                 Some(PendingReply::Refusing(command)) => self.note_refusing(command),
+                Some(PendingReply::Position(command)) => {
+                    Box::pin(self.answer_position_command(*command, &mut deliveries)).await?;
+                }
                 Some(PendingReply::Calls(input)) => {
                     return Box::pin(self.serve_calls(input)).await.map(|()| None);
                 }

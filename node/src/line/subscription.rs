@@ -6,6 +6,7 @@
 mod lag;
 mod ordered;
 pub(super) mod pace;
+mod sent;
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,6 +34,7 @@ use super::{
 };
 
 pub use self::lag::LAG_RECORDS;
+pub(super) use self::sent::Sent;
 
 /// A subscription of a connection.
 pub(super) struct Subscription {
@@ -47,16 +49,16 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next records.
     /// If `order` is set, holds each record back for that duration, to sort the records by publish time.
-    pub(super) async fn run(self, cursor: AuthorizedSubscription, order: Option<Duration>) {
+    pub(super) async fn run(self, cursor: AuthorizedSubscription, order: Option<Duration>, sent: Arc<Sent>) {
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
-            None => self.run_in_log_order(cursor).await,
+            None => self.run_in_log_order(cursor, &sent).await,
             // Box this large future, so that subscriptions without `--order` do not reserve memory for it.
             Some(hold) => Box::pin(self.run_ordered(cursor, hold)).await,
         };
     }
 
-    async fn run_in_log_order(&self, mut cursor: AuthorizedSubscription) -> Option<()> {
+    async fn run_in_log_order(&self, mut cursor: AuthorizedSubscription, sent: &Sent) -> Option<()> {
         let renderer = match self.key.1 {
             RecordFormat::Msg => &self.clients.messages,
             RecordFormat::Record => &self.clients.records,
@@ -69,6 +71,7 @@ impl Subscription {
                 self.await_turn().await;
             }
             cursor.mark_unchanged();
+            let announced = cursor.announced_index();
             // Box the read's future, so that it does not enlarge the future of an idle subscription.
             let page = match Box::pin(cursor.page(renderer, &self.deliveries.account)).await {
                 Ok(page) => page,
@@ -81,7 +84,10 @@ impl Subscription {
                     self.send_reply(Reply::Live { topic: &self.key.0 }, false).await?;
                     continue;
                 }
+                sent.reach(announced);
+                sent.set_idle(true);
                 cursor.changed().await?;
+                sent.set_idle(false);
                 continue;
             };
             let mut lines = page.lines;
@@ -89,6 +95,10 @@ impl Subscription {
                 Arc::make_mut(&mut lines).splice(..0, line);
             }
             self.deliver(Some(lines), false).await?;
+            if !is_in_table {
+                // The next page may have further records of the last entry.
+                sent.reach(page.last.index.saturating_sub(1));
+            }
             let first_index = next_index
                 .replace(page.last.index + 1)
                 .filter(|_| !is_in_table)

@@ -11,13 +11,15 @@ use wiber_protocol::{
         StopCommand, TopicCommand,
     },
     people::PeopleCommand,
+    position::PositionCommand,
+    topic_op::TopicAction,
 };
 
 /// A parsed command line. The commands that wait in the responder's queue are boxed.
 pub(super) enum Request<'a> {
     Command(Command<'a>),
-    /// `CANCEL` with `--own`.
-    CancelOwn(TopicCommand<'a>),
+    /// A change with a last option that [`Command`] cannot represent: `--own` for `CANCEL`, or `--jobs` for a purge.
+    FlaggedChange(TopicCommand<'a>),
     /// A `READ` command with the option `--before`. The number is that option's offset.
     ReadBefore(ReadCommand<'a>, u64),
     /// A `SUBSCRIBE` with options that [`Command`] cannot represent. The flag is true if `--deletions` is set.
@@ -31,6 +33,7 @@ pub(super) enum Request<'a> {
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
     Refusing(Refusing),
+    Position(PositionCommand),
     Calls,
     Connection(ConnectionCommand),
     Receipt(ReceiptCommand<'a>),
@@ -54,11 +57,13 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
         "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
         "REFUSING" => wrap(Refusing::parse(line), Request::Refusing),
+        "POSITION" | "PROGRESS" => wrap(PositionCommand::parse(line), Request::Position),
         "CALLS" => Some(Ok(Request::Calls)),
         "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Request::Connection),
         "RECEIPT" => Some(ReceiptCommand::parse(line).map(Request::Receipt)),
         "STOP" => Some(StopCommand::parse(line).map(Request::Stop)),
         "READ" => return parse_command_or_extension(line, read_before),
+        "TOPIC" => return parse_command_or_extension(line, purge_with_jobs),
         "SUBSCRIBE" => return parse_command_or_extension(line, subscribe),
         verb if verb.eq_ignore_ascii_case("CANCEL") => return parse_command_or_extension(line, cancel),
         // Leave all other verbs to the parser of `Command`. It also reports an unknown verb, and a line that is not
@@ -103,9 +108,26 @@ fn subscribe(line: &[u8]) -> Parsed<Request<'_>> {
     Some(Ok(Request::Subscribe(command, deletions)))
 }
 
+fn purge_with_jobs(line: &[u8]) -> Parsed<Request<'_>> {
+    match Command::parse(line.trim_ascii_end().strip_suffix(b" --jobs")?) {
+        Ok(Command::Topic(change))
+            if matches!(
+                change.op,
+                TopicAction::Purge {
+                    before: None,
+                    key: None
+                }
+            ) =>
+        {
+            Some(Ok(Request::FlaggedChange(change)))
+        }
+        _ => None,
+    }
+}
+
 fn cancel(line: &[u8]) -> Parsed<Request<'_>> {
     match TopicCommand::parse_own_cancel(line) {
-        Some(change) => Some(Ok(Request::CancelOwn(change))),
+        Some(change) => Some(Ok(Request::FlaggedChange(change))),
         None => wrap(JobsCommand::parse(line), Request::Jobs),
     }
 }
@@ -117,7 +139,10 @@ mod tests {
     #[test]
     fn a_name_that_looks_like_a_newer_option_stays_a_name() {
         assert!(matches!(parse(b"CANCEL t --own"), Ok(Request::Command(_))));
-        assert!(matches!(parse(b"CANCEL t m --own"), Ok(Request::CancelOwn(_))));
+        assert!(matches!(
+            parse(b"CANCEL t m --own"),
+            Ok(Request::FlaggedChange(_))
+        ));
         assert!(matches!(parse(b"CANCEL t m --id --key"), Ok(Request::Command(_))));
         assert!(matches!(parse(b"CANCEL t g --key k"), Ok(Request::Jobs(_))));
         assert!(matches!(

@@ -217,6 +217,8 @@ mutants! {
     RecordMissesFailure,
     /// The statistics per job name omit the failed attempts.
     FiguresMissFailure,
+    /// The purge of a queue does not cancel its running jobs.
+    PurgeSparesRunning,
     /// A job that replaces a running job starts without waiting for that job to end.
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
@@ -268,6 +270,16 @@ mutants! {
     AdoptionLosesMarker,
     /// A strong read shares a read index that was requested before the read began.
     ReadJoinsRunningRound,
+    /// A node confirms the cluster's position to a gateway without asking a majority.
+    PositionWithoutMajority,
+    /// A node does not compare its log with the history that a gateway knows.
+    PositionIgnoresHistory,
+    /// A gateway's reader skips the records between its own position and the oldest one in its feed.
+    RejoinSkipsRecords,
+    /// A page of news begins with the last entry of the page before it.
+    NewsRepeated,
+    /// A page of older messages ends with the first message of the page after it.
+    OlderPageOverlaps,
     /// A job that must run alone counts towards `max_running` for ever if the node that delivered it fails.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::{SubscriptionEvent, tails::TopicEnd};
+use wiber_feeds::{Encoding, Event};
 use wiber_protocol::{calls::Origin, line::OriginLine};
 
 use super::{
@@ -22,11 +23,18 @@ use super::{
         reply::{PushEvent, Reply},
     },
 };
-use crate::feeds::{Encoding, Event};
 
 /// While a client catches up on missed records, each rate-limit pause is lengthened by this much, so that several
 /// records can be written at once.
 const PAUSE_STEP: Duration = Duration::from_millis(5);
+
+/// Why a cursor stops.
+pub(super) enum Stop {
+    /// Records were deleted before the client got them, the topic or the cluster was replaced, or the cluster was rewound.
+    LostPosition,
+    /// The gateway cannot show that it has the topic's newest records.
+    Stale,
+}
 
 pub(super) struct Cursor {
     following: Following,
@@ -57,25 +65,25 @@ impl Cursor {
         })
     }
 
-    /// Returns `None` if records were deleted before the client got them, or the topic or the cluster was replaced.
     pub(super) fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
         codec: Codec,
         account: &Account,
-    ) -> Poll<Option<Bytes>> {
+    ) -> Poll<Result<Bytes, Stop>> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
         }
         let record = loop {
             match ready!(self.following.reader.poll_next_unpin(context)) {
-                _ if self.following.topic.is_closed() => return Poll::Ready(None),
+                _ if self.following.topic.is_closed() => return Poll::Ready(Err(Stop::LostPosition)),
                 Some(Event::Record(record)) => break record,
+                Some(Event::Notice(notice)) if notice.is_stale => return Poll::Ready(Err(Stop::Stale)),
                 Some(Event::Notice(notice))
                     if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
                 Some(Event::Live) => {}
-                Some(Event::Notice(_)) | None => return Poll::Ready(None),
+                Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::LostPosition)),
             }
         };
         let (origin, log_index) = (&mut self.following.epoch.origin, record.line.log_index);
@@ -83,7 +91,7 @@ impl Cursor {
             // The topic's first record: any topic that is created after it is another one.
             Origin::Absent(absence) if absence.log_index < log_index => *origin = Origin::Created(log_index),
             Origin::Created(index) if index <= log_index => {}
-            _ => return Poll::Ready(None),
+            _ => return Poll::Ready(Err(Stop::LostPosition)),
         }
         if record.line.offset <= self.following.end {
             let until = account.spend(
@@ -97,7 +105,7 @@ impl Cursor {
             Codec::Json => Encoding::AppJson,
             Codec::Protobuf => Encoding::AppProtobuf,
         };
-        Poll::Ready(Some(record.encoded(encoding, |record| {
+        Poll::Ready(Ok(record.encoded(encoding, |record| {
             codec.encode(&Reply::push(
                 &record.line.topic,
                 PushEvent::Pub(publication(codec, &record.line)),

@@ -5,13 +5,14 @@ use std::{sync::Arc, task::Waker};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use wiber_feeds::Charge;
 
 use super::{
     news::PersonalNews,
     refusal::{Refusal, UnsubscribeReason},
     wire::{Codec, reply::Reply},
 };
-use crate::connections::{Charge, Connection};
+use crate::connections::Connection;
 
 /// A socket is closed as too slow when more than this many bytes of events wait for it.
 const MAX_EVENT_BYTES: usize = 1 << 20;

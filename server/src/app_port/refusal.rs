@@ -4,6 +4,8 @@
 
 use std::borrow::Cow;
 
+use wiber_client::witness::NOT_CURRENT;
+
 use crate::app_figures::Cause;
 
 /// Codes from this value on close the socket. An SDK reconnects if the close code is below 3500.
@@ -74,6 +76,7 @@ impl Refusal {
     );
 
     pub(super) const SHUTDOWN: Self = Self::uncounted(3001, "shutdown");
+    pub(super) const NOT_CURRENT: Self = Self::new(3004, Cause::Unavailable, NOT_CURRENT);
     pub(super) const EXPIRED: Self = Self::new(3005, Cause::ExpiredToken, "connection expired");
     pub(super) const SLOW_CLIENT: Self = Self::new(3008, Cause::Slow, "slow");
     pub(super) const RECONNECT: Self = Self::uncounted(3010, "insufficient state");

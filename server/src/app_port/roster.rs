@@ -11,6 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use wiber_client::witness::NOT_CURRENT;
 
 use super::{
     limits::{Account, Limits},
@@ -193,6 +194,15 @@ impl Roster {
                     end_subscriptions(channel, listeners, UnsubscribeReason::Resubscribe);
                 }
             }
+            Event::Stale => {
+                let sockets = self.sockets.lock();
+                if !sockets.is_empty() {
+                    tracing::warn!("closing the sockets of users, because {NOT_CURRENT}");
+                }
+                for (_, mailbox) in sockets.values() {
+                    mailbox.close(Refusal::NOT_CURRENT);
+                }
+            }
             Event::Removal => {
                 for (admission, mailbox) in self.sockets.lock().values() {
                     if store.is_removed(admission) {
@@ -263,8 +273,8 @@ impl RegisteredSocket {
             .ok_or(Refusal::USER_REMOVED)
     }
 
-    /// Registers the socket to be closed when its user is removed. Closes it at once if the user was removed after
-    /// `admission` was granted.
+    /// Registers the socket to be closed when its user is removed, or when removals are overdue. Closes it at once if
+    /// that has happened since `admission` was granted.
     pub(super) fn watch_user_removal(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
         self.roster
             .sockets
@@ -272,6 +282,8 @@ impl RegisteredSocket {
             .insert(self.id, (admission, mailbox.clone()));
         if store.is_removed(&admission) {
             mailbox.close(Refusal::USER_REMOVED);
+        } else if store.is_stale() {
+            mailbox.close(Refusal::NOT_CURRENT);
         }
     }
 }

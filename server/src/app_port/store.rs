@@ -49,9 +49,6 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The bytes that one client takes up in a channel's presence list, not counting its name and `info`.
 const CLIENT_BYTES: usize = 100;
-/// The health check waits this long, which is more than an election takes.
-const READY_TIMEOUT: Duration = Duration::from_secs(2);
-const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.";
 
 pub(super) struct Store {
     messages: Messages,
@@ -104,24 +101,8 @@ impl Store {
             })
     }
 
-    /// Fails with the reason if no user can connect.
-    pub(super) async fn check_ready(&self) -> Result<(), &'static str> {
-        // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
-        let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
-        match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
-            Ok(_) => Ok(()),
-            Err(CallError::OldNodes) => Err(OLD_NODES),
-            Err(_) => Err("This gateway does not reach a majority of the nodes, or they refuse its login."),
-        }
-    }
-
-    /// Fails with the reason if the nodes are known to be too old.
-    pub(super) fn check_nodes(&self) -> Result<(), &'static str> {
-        if self.people.has_only_old_nodes() {
-            Err(OLD_NODES)
-        } else {
-            Ok(())
-        }
+    pub(super) fn is_stale(&self) -> bool {
+        self.people.is_stale()
     }
 
     pub(super) fn is_removed(&self, admission: &Admission) -> bool {

@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_api::service::ServiceError;
 use wiber_client::{Holding, Meter, Need, Room};
+use wiber_feeds::{Budget, Charge, Permit};
 
 use super::{Connections, Waiting};
 
@@ -134,20 +135,9 @@ impl Connection {
         })
     }
 
-    /// Waits for permission to read a page of missed records. This takes two permits: first the connection's own, then
-    /// one that all connections compete for. In this order, a client with many subscriptions waits only once in the
-    /// shared queue.
-    pub(crate) async fn acquire_catch_up_permit(&self) -> impl Send {
-        (
-            self.catching_up.acquire().await,
-            self.all.catching_up.acquire().await,
-        )
-    }
-
     /// Charges `bytes` of existing output to the budget, even if this exceeds the limit.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        self.add(Holding::Queued, bytes);
-        Charge(self.clone(), bytes)
+        Charge::new(self.clone(), bytes)
     }
 
     /// Returns when the client last resumed reading, after a write to its socket had blocked.
@@ -212,6 +202,17 @@ impl fmt::Debug for Connection {
             "a connection that holds {} bytes",
             self.held_bytes.load(Relaxed)
         )
+    }
+}
+
+impl Budget for Connection {
+    /// Takes two permits: first the connection's own, then one that all connections compete for. In this order, a client
+    /// with many subscriptions waits only once in the shared queue.
+    fn acquire_catch_up_permit(&self) -> BoxFuture<'_, Permit<'_>> {
+        Box::pin(async {
+            let own = self.catching_up.acquire().await;
+            Box::new((own, self.all.catching_up.acquire().await)) as Permit<'_>
+        })
     }
 }
 
@@ -293,15 +294,6 @@ pub(crate) struct WaitingSlot {
 impl Drop for WaitingSlot {
     fn drop(&mut self) {
         self.connection.state.lock().places -= 1;
-    }
-}
-
-/// Output that counts towards the budget until this value is dropped.
-pub(crate) struct Charge(Arc<Connection>, usize);
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.0.release(Holding::Queued, self.1);
     }
 }
 

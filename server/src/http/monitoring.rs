@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
+use wiber_feeds::Feeds;
 use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_process};
 
 use crate::{
     app_figures::AppFigures,
     cluster::Cluster,
     connections::Connections,
-    feeds::Feeds,
     notices::Notices,
     openapi::{Routes, Section},
     request::ApiError,
@@ -152,7 +152,19 @@ impl Metrics {
             u8::from(view.leader().is_some()),
         );
         self.connections.render_metrics(&mut page);
-        self.feeds.render_metrics(&mut page);
+        let (feeds, bytes) = self.feeds.size();
+        page.write_single_metric(
+            Kind::Gauge,
+            "wiber_gateway_feeds",
+            "Subscriptions that sockets and event streams share.",
+            feeds,
+        );
+        page.write_single_metric(
+            Kind::Gauge,
+            "wiber_gateway_feed_bytes",
+            "Memory of the recent records of these subscriptions.",
+            bytes,
+        );
         if let Some(figures) = &self.app_figures {
             figures.render_metrics(&mut page);
         }

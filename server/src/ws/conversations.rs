@@ -5,7 +5,7 @@ use axum::{Extension, extract::State, response::Response};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::role::UserRole;
-use wiber_client::{ConversationPage, ReadError};
+use wiber_client::{ConversationPage, ConversationQuery, ReadError, witness::NOT_CURRENT};
 
 use super::{LiveState, Upgrade, heartbeat::Heartbeat, json};
 use crate::{
@@ -23,7 +23,7 @@ pub(super) enum Frame {
     Page {
         payload: ConversationPage,
     },
-    /// No node answers. The gateway keeps trying.
+    /// No node answers, or the gateway cannot confirm that the page is current. It keeps trying.
     Disconnected {
         detail: String,
     },
@@ -40,11 +40,32 @@ pub(super) async fn open(
     QueryOf(query): QueryOf<ConversationsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
-    let mut watch = gateway.messages.watch_conversations(query.into())?;
+    let (messages, query) = (gateway.messages.clone(), ConversationQuery::from(query));
+    let mut watch = messages.watch_conversations(query.clone())?;
     let frames = stream! {
+        let witness = &messages.feeds.witness;
+        let mut is_told_stale = false;
         loop {
-            match watch.next().await {
-                Ok(page) => yield json(&Frame::Page { payload: redact_for_role(role, page) }),
+            let next = tokio::select! {
+                biased;
+                next = watch.next() => next,
+                () = witness.await_stale(), if !is_told_stale => {
+                    is_told_stale = true;
+                    Err(ReadError::Unavailable(NOT_CURRENT.to_owned()))
+                }
+                // A new watch begins with the page, which tells the client that it is current again.
+                () = witness.await_confirmed(), if is_told_stale => {
+                    is_told_stale = false;
+                    watch = messages.watch_conversations(query.clone()).expect("the query was checked");
+                    continue;
+                }
+            };
+            match next {
+                Ok(page) => {
+                    // A page from a node without a majority is followed by another notice.
+                    is_told_stale = false;
+                    yield json(&Frame::Page { payload: redact_for_role(role, page) });
+                }
                 Err(ReadError::Unavailable(detail)) => yield json(&Frame::Disconnected { detail }),
                 Err(error) => {
                     yield json(&Frame::Error { detail: error.to_string() });

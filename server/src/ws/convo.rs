@@ -2,7 +2,7 @@
 //! format of its frames must not change.
 //!
 //! If a node fails, the gateway continues at another node, and the browser notices nothing. If no node answers for
-//! [`RECONNECT_TIMEOUT`], the gateway sends `broker_closed` and closes the socket.
+//! [`RECONNECT_TIMEOUT`], or the messages are stale or rewound, the gateway sends `broker_closed` and closes the socket.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use wiber_api::service::MessageView;
 use wiber_client::SubscribeStart;
+use wiber_feeds::{Encoding, REWOUND};
 
 use super::{
     LiveState, Upgrade,
@@ -25,7 +26,6 @@ use super::{
 };
 use crate::{
     connections::Waiting,
-    feeds::Encoding,
     messages::message_view,
     request::{ApiError, PathOf},
 };
@@ -86,7 +86,9 @@ pub(super) async fn open(
                         let detail = format!("The messages {from} to {} were deleted before this socket got them.", to - 1);
                         json(&Frame::Error { detail })
                     }
-                    frame::Frame::Disconnected { detail } => {
+                    frame::Frame::Skipped(Gap { detail: Some(detail), .. }) if detail == REWOUND => break,
+                    frame::Frame::Disconnected { is_stale: true, .. } if !is_new => break,
+                    frame::Frame::Disconnected { detail, .. } => {
                         reason = detail;
                         deadline = deadline.or_else(|| Some(Instant::now() + RECONNECT_TIMEOUT));
                         continue;

@@ -16,6 +16,7 @@ use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use tokio::time::{Instant, sleep_until};
 use wiber_client::SubscribeStart;
+use wiber_feeds::Encoding;
 use wiber_protocol::line::check_key;
 
 use super::{
@@ -29,7 +30,6 @@ use super::{
 };
 use crate::{
     connections::{Connection, Waiting},
-    feeds::Encoding,
     messages::CLUSTER_REPLACED,
     reach::Grant,
     request::{ApiError, PathOf, QueryOf, from_params},

@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{RecordDetails, SubscriptionEvent};
+use wiber_feeds::Notice;
 
-use crate::{batch_message::StoredResult, feeds::Notice, messages::CLUSTER_REPLACED};
+use crate::{batch_message::StoredResult, messages::CLUSTER_REPLACED};
 
 /// A frame of a socket that delivers records.
 #[derive(Serialize, JsonSchema)]
@@ -46,9 +47,13 @@ pub(super) enum Frame {
     Skipped(Gap),
     /// Shows that the connection to the gateway works. Sent only if `heartbeat` was requested.
     Heartbeat,
-    /// The gateway is connected to no node. It reconnects on its own.
+    /// The gateway is connected to no node, or cannot confirm that it has the newest records. It keeps trying, and sends
+    /// `connected` when it has succeeded.
     Disconnected {
         detail: String,
+        /// See [`Notice::is_stale`].
+        #[serde(skip)]
+        is_stale: bool,
     },
     /// The browser's acknowledgement is stored.
     Acked {
@@ -95,7 +100,8 @@ pub(super) enum Frame {
 pub(super) struct Gap {
     pub from: Option<u64>,
     pub to: u64,
-    /// Present if the topic's offsets have restarted at 1. Offsets from before the restart are then invalid.
+    /// Present if the topic's offsets have restarted at 1, or the cluster went back to an older copy of its data. Earlier
+    /// positions are then invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }
@@ -109,7 +115,13 @@ impl Frame {
 }
 
 impl From<Notice> for Frame {
-    fn from(Notice { event, restart }: Notice) -> Self {
+    fn from(
+        Notice {
+            event,
+            restart,
+            is_stale,
+        }: Notice,
+    ) -> Self {
         let connected = |node, next_offset, logical_time| Self::Connected {
             node,
             next_offset,
@@ -128,9 +140,12 @@ impl From<Notice> for Frame {
             SubscriptionEvent::Skipped { from, to } => Self::Skipped(Gap {
                 from,
                 to,
-                detail: restart.map(|restart| restart.to_string()),
+                detail: restart,
             }),
-            SubscriptionEvent::Disconnected { reason } => Self::Disconnected { detail: reason },
+            SubscriptionEvent::Disconnected { reason } => Self::Disconnected {
+                detail: reason,
+                is_stale,
+            },
         }
     }
 }

@@ -232,7 +232,10 @@ impl Socket {
                     .in_flight
                     .lock()
                     .mark_answered(0..=u64::MAX, Instant::now());
-                Frame::Disconnected { detail: reason }
+                Frame::Disconnected {
+                    detail: reason,
+                    is_stale: false,
+                }
             }
             MemberEvent::Ended { reason } => Frame::Ended { detail: reason },
         }

@@ -12,6 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use wiber_api::{role::UserRole, service::ServiceError};
 use wiber_client::{GroupOptions, Subscribe, SubscribeStart};
+use wiber_feeds::Encoding;
 use wiber_protocol::line::{Keys, LineError, MAX_ORDER_MS, check_group, check_key, check_name};
 
 use super::{
@@ -24,7 +25,6 @@ use super::{
 };
 use crate::{
     connections::Waiting,
-    feeds::Encoding,
     messages::Messages,
     request::{ApiError, IsRoutine, PathOf, QueryOf, from_params},
     worker,

@@ -13,11 +13,11 @@ use wiber_client::{
     LineError, Restart, Subscribe, SubscribeStart,
     tails::{EndError, TopicEnd},
 };
+use wiber_feeds::{Event, Reader, Record};
 use wiber_protocol::line::OriginLine;
 
 use super::frame::{Frame, Gap};
 use crate::{
-    feeds::{Event, Reader, Record},
     messages::Messages,
     request::{ApiError, TextRule},
 };

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 use wiber_api::service::MessageView;
 use wiber_client::SubscribeStart;
+use wiber_feeds::Encoding;
 use wiber_protocol::line::check_topic;
 
 use super::{
@@ -24,7 +25,6 @@ use super::{
 };
 use crate::{
     connections::Waiting,
-    feeds::Encoding,
     messages::{CLUSTER_REPLACED, message_view},
     request::{ApiError, PathOf, QueryOf, from_params},
 };
@@ -140,7 +140,7 @@ fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = 
                         gap = Some(next);
                         Frame::Disconnected { detail }
                     }
-                    frame::Frame::Disconnected { detail } => Frame::Disconnected { detail },
+                    frame::Frame::Disconnected { detail, .. } => Frame::Disconnected { detail },
                     _ => continue,
                 }),
             };

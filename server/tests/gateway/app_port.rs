@@ -11,4 +11,5 @@ mod recovery;
 mod relaying;
 mod rig;
 mod rights;
+mod staleness;
 mod tokens;

@@ -166,6 +166,11 @@ impl Watermarks {
         PatternWatch::new(&self.patterns, patterns)
     }
 
+    /// Returns the argument of the last [`Self::advance`], or 0.
+    pub(crate) fn announced(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
     /// Notifies the receivers of [`Self::watch_applied`] that the entry at `log_index` is applied.
     pub(crate) fn advance(&self, log_index: u64) {
         self.applied.send_replace(log_index);

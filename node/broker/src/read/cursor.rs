@@ -51,6 +51,11 @@ impl Cursor {
         }
     }
 
+    /// Returns a log index up to which a read that begins now finds all records.
+    pub fn announced_index(&self) -> u64 {
+        self.replica.announced_index()
+    }
+
     /// Marks all applied entries as seen. Call it before a read, so that [`Self::changed`] notices a record that
     /// arrives during the read.
     pub fn mark_unchanged(&mut self) {

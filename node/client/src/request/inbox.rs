@@ -170,8 +170,13 @@ impl ReplyDispatcher {
     }
 
     fn subscribe(&self, start: SubscribeStart) -> Subscription {
-        Subscription::open(&self.client, &Subscribe::new(&self.topic).start(start), None)
-            .expect("an inbox's name is a valid topic name")
+        Subscription::open(
+            &self.client,
+            &Subscribe::new(&self.topic).start(start),
+            None,
+            None,
+        )
+        .expect("an inbox's name is a valid topic name")
     }
 
     /// Returns true if the topic now ends before `next_offset`. The client had already reached that offset, so the

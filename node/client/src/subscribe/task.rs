@@ -1,12 +1,17 @@
 //! The background task of a subscription. The task reconnects after each failure, and keeps the position.
 
+mod audited;
 mod restart;
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+};
 
+use bytes::Bytes;
 use tokio::{
     sync::{mpsc, watch},
-    time::{sleep, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 use wiber_protocol::{
     denial,
@@ -17,6 +22,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
+pub(crate) use self::audited::Audited;
 use self::restart::PendingRestart;
 use super::{SubscriptionEvent, order::ReorderBuffer, position::Position};
 use crate::{
@@ -37,7 +43,7 @@ pub(super) enum Disconnect {
     Lost(ConnectionError),
     /// The current node is lagging. The task switches to a more up-to-date node, whose index is the second field.
     Behind(Reason, usize),
-    /// The topic's offsets have restarted, which changed the position. The task connects to the same node again.
+    /// The task connects to the same node again, for example because the topic's offsets have restarted.
     Moved,
     /// The subscription was dropped, so the task ends.
     Dropped,
@@ -76,6 +82,7 @@ pub(super) struct SubscriptionTask {
     /// that any node has reported, or 0 before the first report. `None` once the table is complete, and for other
     /// subscriptions.
     pub(super) table_end: Option<u64>,
+    pub(super) audited: Option<Box<Audited>>,
     pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
     pub(super) meter: Option<Arc<dyn Meter>>,
     pub(super) denial: watch::Sender<Option<String>>,
@@ -116,11 +123,16 @@ impl SubscriptionTask {
         }
     }
 
-    pub(super) async fn emit(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
-        self.events
-            .send(event.into_queued(self.meter.as_ref()))
-            .await
-            .map_err(|_| Disconnect::Dropped)
+    pub(super) async fn emit(&mut self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
+        let began = Instant::now();
+        if let Some(audited) = &mut self.audited {
+            audited.note_event(&event, began);
+        }
+        let sent = self.events.send(event.into_queued(self.meter.as_ref())).await;
+        if let Some(audited) = &mut self.audited {
+            audited.note_blocked(began.elapsed());
+        }
+        sent.map_err(|_| Disconnect::Dropped)
     }
 
     /// Delivers a record, or holds it back if the subscription is ordered.
@@ -189,6 +201,9 @@ impl SubscriptionTask {
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
         self.deletions = self.deletions.and(Some(DeletionLines::Asked));
         self.subscribe(&mut wire, false)?;
+        if let Some(audited) = &mut self.audited {
+            audited.reconnect();
+        }
         Ok(wire)
     }
 
@@ -242,6 +257,26 @@ impl SubscriptionTask {
         Ok(true)
     }
 
+    /// Waits for a line of the node `at`. Returns `None` if a review is due first. Fails if `newer` finds a better node.
+    async fn next_line(
+        &mut self,
+        at: usize,
+        wire: &mut Wire,
+        newer: Pin<&mut impl Future<Output = (Reason, usize)>>,
+    ) -> Result<Option<Bytes>, Disconnect> {
+        self.review(at, wire).await?;
+        let due_at = self.review_due_at();
+        let next = async {
+            tokio::select! {
+                biased;
+                line = wire.next() => Ok(Some(line?)),
+                (reason, better) = newer => Err(Disconnect::Behind(reason, better)),
+                () = sleep_until(due_at.unwrap_or_else(Instant::now)), if due_at.is_some() => Ok(None),
+            }
+        };
+        self.deliver_due_until(next).await?
+    }
+
     /// Receives records from one node until the connection ends.
     async fn receive_from_node(&mut self, at: usize) -> Result<(), Disconnect> {
         let client = Arc::clone(&self.client);
@@ -253,16 +288,17 @@ impl SubscriptionTask {
         // The range of Lamport times that a pattern subscription has missed because of retention. Set only while
         // waiting for the answer to a new `SUBSCRIBE` with `--kept`.
         let mut deleted: Option<(u64, u64)> = None;
+        let watch = || client.await_newer_node(at, &pattern, key, is_shared);
+        let mut newer = pin!(watch());
         loop {
-            let next = async {
-                tokio::select! {
-                    biased;
-                    line = wire.next() => Ok(line?),
-                    (reason, better) = client.await_newer_node(at, &pattern, key, is_shared) => Err(Disconnect::Behind(reason, better)),
-                }
+            let Some(line) = self.next_line(at, &mut wire, newer.as_mut()).await? else {
+                continue;
             };
-            let line = self.deliver_due_until(next).await??;
             let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
+            if self.take_progress(line, connected) {
+                continue;
+            }
+            newer.set(watch());
             if self.handle_control_line(&mut wire, line).await? {
                 continue;
             }

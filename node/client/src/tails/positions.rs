@@ -9,12 +9,15 @@ use std::{
     sync::Arc,
 };
 
+use tokio::time::Instant;
 use wiber_protocol::line::{
     Command, Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart,
 };
 
 use super::{TailEvent, TopicEnd};
-use crate::{Restart, connection_error::ConnectionError, dialer::ClusterId, origin::Origin};
+use crate::{
+    Restart, connection_error::ConnectionError, dialer::ClusterId, origin::Origin, witness::STALE_AFTER,
+};
 
 /// The state of one tail, which is the subscription to one topic.
 pub(super) struct TailState {
@@ -26,6 +29,8 @@ pub(super) struct TailState {
     /// Answers to its earlier `SUBSCRIBE` commands are ignored.
     attempt: u64,
     phase: Phase,
+    added_at: Instant,
+    is_stale: bool,
     tell: Box<dyn Fn(TailEvent) + Send>,
 }
 
@@ -39,7 +44,7 @@ enum Phase {
 }
 
 impl TailState {
-    pub(super) fn new(id: u64, end: &TopicEnd, tell: Box<dyn Fn(TailEvent) + Send>) -> Self {
+    pub(super) fn new(id: u64, end: &TopicEnd, now: Instant, tell: Box<dyn Fn(TailEvent) + Send>) -> Self {
         let mut origin = Origin::new(false);
         origin.detect_restart(Some(&end.cluster), Some(end.origin));
         Self {
@@ -49,6 +54,8 @@ impl TailState {
             applied_index: end.origin.applied_index,
             attempt: 0,
             phase: Phase::Starting,
+            added_at: now,
+            is_stale: false,
             tell,
         }
     }
@@ -79,6 +86,8 @@ pub(super) struct Positions {
     pub out: Vec<u8>,
     /// Whether `out` has a `SUBSCRIBE`. Nobody waits for an `UNSUB`.
     pub is_urgent: bool,
+    /// Whether any tail may have been told that it is stale.
+    has_stale: bool,
     /// The topic that was added last, even if its tail has ended.
     last_topic: Arc<str>,
 }
@@ -114,6 +123,19 @@ impl Positions {
             tail.attempt = 0;
             if std::mem::replace(&mut tail.phase, Phase::Lost) != Phase::Lost || repeats {
                 (tail.tell)(TailEvent::Disconnected(reason.clone()));
+            }
+        }
+    }
+
+    /// Tells the subscriptions whether the connection `is_stale`. A new subscription was current when it was added.
+    pub(super) fn tell_staleness(&mut self, is_stale: bool, now: Instant) {
+        if !std::mem::replace(&mut self.has_stale, is_stale) && !is_stale {
+            return;
+        }
+        for tail in self.tails.values_mut() {
+            let is_stale = is_stale && now >= tail.added_at + STALE_AFTER;
+            if std::mem::replace(&mut tail.is_stale, is_stale) != is_stale {
+                (tail.tell)(TailEvent::Stale(is_stale));
             }
         }
     }
@@ -282,7 +304,13 @@ mod tests {
         };
         positions.add(
             &"t".into(),
-            TailState::new(id, &end, Box::new(move |event| tell.send(event).unwrap())).into(),
+            TailState::new(
+                id,
+                &end,
+                Instant::now(),
+                Box::new(move |event| tell.send(event).unwrap()),
+            )
+            .into(),
         );
         told
     }

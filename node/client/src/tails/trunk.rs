@@ -10,12 +10,20 @@ use std::{
 
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::task::AbortOnDropHandle;
+use wiber_protocol::position::PositionCommand;
 
 use super::positions::{Positions, TailState};
-use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
+use crate::{
+    Inner,
+    connection_error::ConnectionError,
+    dialer::ConnectionPurpose,
+    reasons::Reason,
+    wire::Wire,
+    witness::{Audit, AuditStep, Witness},
+};
 
 /// During an outage, the latest error is reported to the connection's subscriptions at this interval.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,11 +49,14 @@ impl PendingChanges {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn apply(&self, positions: &mut Positions) {
+    fn apply(&self, positions: &mut Positions, audit: &mut Audit) {
         let changes = std::mem::take(&mut *self.waiting());
         for change in changes {
             match change {
-                TailChange::Add(topic, followed) => positions.add(&topic, followed),
+                TailChange::Add(topic, followed) => {
+                    positions.add(&topic, followed);
+                    audit.forget_progress();
+                }
                 TailChange::Remove(topic, id) => positions.remove(&topic, id),
             }
         }
@@ -60,10 +71,13 @@ pub(super) struct Trunk {
 }
 
 impl Trunk {
-    pub(super) fn open(client: Arc<Inner>, first_node: usize) -> Self {
-        let changes = Arc::<PendingChanges>::default();
+    pub(super) fn open(client: Arc<Inner>, witness: &Witness, first_node: usize) -> Self {
+        let (changes, audit) = (
+            Arc::<PendingChanges>::default(),
+            Audit::new(witness, Instant::now()),
+        );
         Self {
-            _task: AbortOnDropHandle::new(tokio::spawn(run(client, first_node, changes.clone()))),
+            _task: AbortOnDropHandle::new(tokio::spawn(run(client, first_node, changes.clone(), audit))),
             first_node,
             changes,
         }
@@ -78,13 +92,19 @@ impl Trunk {
 /// The error that ended a connection, and the index of the node to try next, if a more up-to-date node is known.
 struct LostConnection(ConnectionError, Option<usize>);
 
+impl LostConnection {
+    fn to_better_node(reason: &Reason, node: usize) -> Self {
+        Self(ConnectionError::Refused(reason.to_string()), Some(node))
+    }
+}
+
 impl From<ConnectionError> for LostConnection {
     fn from(error: ConnectionError) -> Self {
         Self(error, None)
     }
 }
 
-async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>) {
+async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>, mut audit: Audit) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
     // At the start, try every node before telling the subscriptions about a connection failure. The first node was
@@ -92,13 +112,21 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));
-        let connected = Wire::connect(&client, &target, ConnectionPurpose::Reads).await;
-        changes.apply(&mut positions);
+        let mut connecting = pin!(Wire::connect(&client, &target, ConnectionPurpose::Reads));
+        let connected = loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(audit.due_at()) => review(&mut audit, &mut positions),
+                connected = &mut connecting => break connected,
+            };
+        };
+        changes.apply(&mut positions, &mut audit);
+        audit.reconnect(Instant::now());
         let Err(LostConnection(error, better)) = match connected {
             Ok(wire) => {
                 untold_attempts = 0;
                 positions.on_connected(&target.spec.id, wire.cluster.clone());
-                receive_from_node(&client, node, wire, &changes, &mut positions).await
+                receive_from_node(&client, node, wire, &changes, &mut positions, &mut audit).await
             }
             Err(_) if untold_attempts > 0 => {
                 (untold_attempts, node) = (untold_attempts - 1, client.next_node_after(node));
@@ -106,6 +134,7 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>
             }
             Err(error) => Err(error.into()),
         };
+        audit.reconnect(Instant::now());
         let repeats = reminded_at.elapsed() >= REMINDER_INTERVAL;
         if repeats {
             reminded_at = Instant::now();
@@ -126,18 +155,27 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>
     }
 }
 
+fn review(audit: &mut Audit, positions: &mut Positions) -> Option<AuditStep> {
+    let now = Instant::now();
+    let step = audit.review(now);
+    positions.tell_staleness(audit.is_stale(now), now);
+    step
+}
+
 async fn receive_from_node(
     client: &Inner,
     node: usize,
     mut wire: Wire,
     changes: &PendingChanges,
     positions: &mut Positions,
+    audit: &mut Audit,
 ) -> Result<Infallible, LostConnection> {
     let watch = |topic: Arc<str>| async move { client.await_newer_node(node, &topic, None, true).await };
     let (mut newer, mut watched_since) = (pin!(watch(positions.any_topic())), Instant::now());
     let mut added = pin!(changes.added.notified());
     let mut retry = pin!(sleep(Duration::ZERO));
     let mut unsub_due = pin!(sleep(Duration::ZERO));
+    let mut review_due = pin!(sleep_until(audit.due_at()));
     let mut turn_bytes = 0;
     loop {
         if std::mem::take(&mut positions.is_urgent) {
@@ -147,7 +185,17 @@ async fn receive_from_node(
             biased;
             () = &mut added => {
                 added.set(changes.added.notified());
-                changes.apply(positions);
+                changes.apply(positions, audit);
+            }
+            () = &mut review_due => {
+                match review(audit, positions) {
+                    Some(AuditStep::Ask) => wire.queue_line(&PositionCommand::Progress.line()),
+                    Some(AuditStep::Move(current)) if let Some(better) = client.node_instead_of(node, current) => {
+                        return Err(LostConnection::to_better_node(&Reason::behind_the_cluster(), better));
+                    }
+                    _ => {}
+                }
+                review_due.as_mut().reset(audit.due_at());
             }
             () = &mut retry, if positions.has_postponed => {
                 retry.set(sleep(client.options.backoff_max));
@@ -159,14 +207,20 @@ async fn receive_from_node(
             }
             line = wire.next() => {
                 let line = line?;
-                positions.handle_line(str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?)?;
+                let text = str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
+                match audit.take_answer(text) {
+                    // A postponed subscription is missing from the answer.
+                    Some(_) if positions.has_postponed => {}
+                    Some(log_index) => _ = audit.reach(log_index, Instant::now()),
+                    None => positions.handle_line(text)?,
+                }
                 turn_bytes += line.len();
                 if line.starts_with(b"RECORD ") && watched_since.elapsed() >= client.options.keepalive / 2 {
                     newer.set(watch(positions.any_topic()));
                     watched_since = Instant::now();
                 }
             }
-            (reason, better) = &mut newer => return Err(LostConnection(ConnectionError::Refused(reason.to_string()), Some(better))),
+            (reason, better) = &mut newer => return Err(LostConnection::to_better_node(&reason, better)),
         }
         if turn_bytes >= YIELD_AFTER_BYTES {
             turn_bytes = 0;

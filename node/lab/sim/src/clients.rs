@@ -29,6 +29,11 @@ use tokio::{
 };
 use wiber_broker::Replica;
 
+pub(crate) use self::library::gateway::FAULT_PHASE_DURATION as GATEWAY_FAULT_PHASE_DURATION;
+pub use self::library::{
+    gateway::Gateway,
+    outside::{LinkFault, Links},
+};
 use crate::{
     cluster::Cluster, count::Count, dice::Dice, host::LAG_RECORDS, network::ClientStream,
     process::SimProcess, world::World,

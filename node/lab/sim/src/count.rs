@@ -284,6 +284,12 @@ counts! {
     ChatListed "chat: list follows from the log",
     ChatAdopted "chat: marker of format 6 moved into its row",
     ChatDeleted "chat: conversation deleted",
+    GatewayRecord "gateway: record is the next one of its reader",
+    GatewayNews "gateway: news name the next message",
+    GatewayOlderPage "gateway: older page continues the newer one",
+    GatewayBound "gateway: untold reader has all records older than 15 s",
+    GatewayTold "gateway: reader is told that it is not current",
+    GatewayRejoined "gateway: reader returns after a pause",
     LibraryPublished "library: publish result matches the log",
     LibraryAcked "library: acknowledged in a group",
     LibraryOrdered "library: subscription by time of origin",
@@ -331,7 +337,7 @@ impl Counters {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())
             .filter(|text| {
-                ["steps", "pairs", "chat"]
+                ["steps", "pairs", "chat", "gateway"]
                     .into_iter()
                     .find(|name| text.starts_with(name))
                     == scenario

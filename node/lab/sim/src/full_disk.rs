@@ -123,18 +123,24 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
 pub async fn check_former_leader(cluster: &Cluster) {
     let is_settled = || {
         let claims = |host: &Arc<Host>| {
-            host.status()
-                .filter(|status| host.leads() || status.role == Role::Leader)
+            let status = host
+                .status()
+                .filter(|status| host.leads() || status.role == Role::Leader)?;
+            Some((status, host.log_has_disk_space() == Some(false)))
         };
         let mut leaders: Vec<_> = cluster.hosts.iter().filter_map(claims).collect();
-        leaders.sort_by_key(|status| status.term);
-        let [_, .., newest] = &leaders[..] else {
+        leaders.sort_by_key(|(status, _)| status.term);
+        let [_, .., (newest, _)] = &leaders[..] else {
             return true;
         };
-        // Accept two leaders if the newer leader has committed nothing in its term, as happens when its disk is full.
-        // Both leaders then report that no majority answers them.
+        // A successor whose disk is full commits nothing, so the old leader cannot learn that it is replaced. Accept that
+        // only if each of the leaders has a full disk, and says that no majority answers it.
         let mut terms = newest.terms.iter();
         !terms.any(|run| run.term == newest.term && run.first_index <= newest.commit_index)
+            && leaders.iter().all(|(status, is_full)| {
+                *is_full
+                    && (status.warnings.iter()).any(|text| text.contains("no majority answers the leader"))
+            })
     };
     if timeout(ANSWER_TIMEOUT, until(is_settled)).await.is_err() {
         cluster

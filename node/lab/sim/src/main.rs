@@ -52,6 +52,9 @@ struct Args {
     /// Let people talk in conversations, instead of running the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs"])]
     chat: bool,
+    /// Let a gateway follow conversations through long cuts and slow links, instead of running the other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs", "chat"])]
+    gateway: bool,
     /// Break this guarantee on purpose, to confirm that a check fails. Some of these bugs show up only in a specific
     /// scenario or test
     #[arg(long, value_parser = wiber_sim::mutants::parser())]
@@ -85,6 +88,7 @@ impl Args {
             _ if self.restore_queue => " --restore-queue",
             _ if self.pairs => " --pairs",
             _ if self.chat => " --chat",
+            _ if self.gateway => " --gateway",
             _ => "",
         }
     }
@@ -101,6 +105,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::steps(plan)
     } else if args.chat {
         run::chat(plan)
+    } else if args.gateway {
+        run::gateway(plan)
     } else if args.pairs {
         run::pairs(plan)
     } else if args.restore_queue {

@@ -89,6 +89,7 @@ fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
         | Mutant::HungLeaderStays
         | Mutant::RecordMissesFailure
         | Mutant::FiguresMissFailure
+        | Mutant::PurgeSparesRunning
         | Mutant::SuccessorNotHeld
         | Mutant::SuccessorNeverDue
         | Mutant::KillForgotten
@@ -223,6 +224,7 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         tasks: None,
         steps: None,
         chat: None,
+        has_gateway: false,
         pairs: Vec::new(),
         max_ended_jobs: LimitsEntry::default().max_ended_jobs,
         nodes: 3,
@@ -249,6 +251,7 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
     match mutant {
         Mutant::RecordMissesFailure
         | Mutant::FiguresMissFailure
+        | Mutant::PurgeSparesRunning
         | Mutant::SuccessorNotHeld
         | Mutant::SuccessorNeverDue
         | Mutant::KillForgotten

@@ -19,7 +19,7 @@ use wiber_state::{
 
 use crate::{
     cleaning,
-    clients::Clients,
+    clients::{Clients, GATEWAY_FAULT_PHASE_DURATION},
     cluster::Cluster,
     count::{Count, Counters},
     dice::Dice,
@@ -107,6 +107,15 @@ pub fn pairs(plan: Plan) -> Outcome {
 pub fn chat(plan: Plan) -> Outcome {
     in_own_thread(move || {
         run_with(Settings::with_chat(plan.seed), plan, async |world| {
+            run_full_simulation(world).await;
+        })
+    })
+}
+
+/// Like [`chat`], with a gateway that follows the conversations through long faults.
+pub fn gateway(plan: Plan) -> Outcome {
+    in_own_thread(move || {
+        run_with(Settings::with_gateway(plan.seed), plan, async |world| {
             run_full_simulation(world).await;
         })
     })
@@ -362,14 +371,19 @@ async fn run_full_simulation(world: &World) {
     };
     let faults = tokio::spawn(Faults::new(&clients).run());
     let erases = world.seed().is_multiple_of(3);
+    let duration = if world.settings().has_gateway {
+        GATEWAY_FAULT_PHASE_DURATION
+    } else {
+        FAULT_PHASE_DURATION
+    };
     let erasure = async {
-        sleep(FAULT_PHASE_DURATION / 2).await;
+        sleep(duration / 2).await;
         cleaning::erase(&cluster).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
-        () = sleep(FAULT_PHASE_DURATION) => {}
+        () = sleep(duration) => {}
         () = erasure, if erases => {}
         () = switch_format(&cluster) => {}
         () = cleaning::crash_leaders_during_cleaning(cluster.clone()), if world.settings().interrupts_cleaning => {}
@@ -384,6 +398,29 @@ async fn run_full_simulation(world: &World) {
     heal(&cluster, &clients, &dice).await;
     if erases {
         cleaning::check_erasure(&cluster).await;
+    }
+}
+
+/// Runs some of the scenes that inject one fault into a healthy cluster.
+async fn run_single_faults(cluster: &Cluster, clients: &Clients, dice: &Dice) {
+    let world = &cluster.world;
+    if let Some(Nats::StuckFollower(cause)) = world.settings().nats {
+        stuck_follower::run(cluster, clients, cause).await;
+    }
+    if dice.permille(250) {
+        firewall::run(cluster, clients).await;
+    }
+    if world.settings().steps.is_some() {
+        Box::pin(step_faults::run(cluster, clients)).await;
+    } else if dice.permille(250) {
+        full_disk::run(cluster, clients, dice).await;
+    }
+    let hanging = Dice::new(world.seed(), "hung disk", 0);
+    if hanging.permille(100)
+        || mutant::is_broken(Mutant::HungDiskUnnoticed)
+        || mutant::is_broken(Mutant::HungLeaderStays)
+    {
+        hung_disk::run(cluster, clients, &hanging).await;
     }
 }
 
@@ -436,23 +473,9 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         return world.fail("a change of the members did not end after the faults".to_owned());
     }
     say!(world, "RUN", "all faults ended");
-    if let Some(Nats::StuckFollower(cause)) = world.settings().nats {
-        stuck_follower::run(cluster, clients, cause).await;
-    }
-    if dice.permille(250) {
-        firewall::run(cluster, clients).await;
-    }
-    if world.settings().steps.is_some() {
-        Box::pin(step_faults::run(cluster, clients)).await;
-    } else if dice.permille(250) {
-        full_disk::run(cluster, clients, dice).await;
-    }
-    let hanging = Dice::new(world.seed(), "hung disk", 0);
-    if hanging.permille(100)
-        || mutant::is_broken(Mutant::HungDiskUnnoticed)
-        || mutant::is_broken(Mutant::HungLeaderStays)
-    {
-        hung_disk::run(cluster, clients, &hanging).await;
+    // A gateway's people write too little for these scenes.
+    if !world.settings().has_gateway {
+        run_single_faults(cluster, clients, dice).await;
     }
     let enough = until(|| world.counters().get(Count::Operations) >= MIN_OPERATIONS);
     if timeout(PROGRESS_TIMEOUT, enough).await.is_err() {

@@ -91,6 +91,8 @@ pub(crate) struct Settings {
     pub pairs: Vec<Pair>,
     /// If set, people who talk replace most other clients.
     pub chat: Option<Sweeps>,
+    /// Whether a gateway follows these people's conversations.
+    pub has_gateway: bool,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of log cleaning, which copies records that are still needed out of old
     /// entries.
@@ -177,6 +179,22 @@ impl Settings {
             settings.first_log_format = MARKERS_FORMAT;
             settings.switches_after = (seed % 5 < 4).then(|| dice.duration_between(500, 7_000));
         }
+        settings
+    }
+
+    /// Returns the settings of a simulation with `--gateway`.
+    pub(crate) fn with_gateway(seed: u64) -> Self {
+        let mut settings = Self::with_chat(seed);
+        // These faults are scenes that need the network to themselves.
+        (settings.faults).retain(|fault| {
+            !matches!(
+                fault,
+                Fault::DamagedLastEntry | Fault::HeldAnswers | Fault::Remove
+            )
+        });
+        settings.faults.push(Fault::Reset);
+        settings.fault_pause_ms *= 4;
+        settings.has_gateway = true;
         settings
     }
 
@@ -297,6 +315,7 @@ impl Settings {
             tasks: None,
             steps: None,
             chat: None,
+            has_gateway: false,
             pairs: Vec::new(),
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),

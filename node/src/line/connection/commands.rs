@@ -56,7 +56,7 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return NextAction::Drop;
         }
-        let (command, only_own) = match verbs::parse(&text) {
+        let (command, is_flagged) = match verbs::parse(&text) {
             Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
             Err(CommandError::Publish(wrong)) => return self.refuse_message(wrong, lines).await,
             Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
@@ -68,7 +68,7 @@ impl Reader<'_> {
                 return continue_if_sent(self.reply(PendingReply::Line(error_line(error))).await);
             }
             Ok(Request::Command(command)) => (command, false),
-            Ok(Request::CancelOwn(change)) => (Command::Topic(change), true),
+            Ok(Request::FlaggedChange(change)) => (Command::Topic(change), true),
             Ok(Request::Calls) => return NextAction::Calls,
             Ok(request) => {
                 return continue_if_sent(Box::pin(self.pass_request_to_responder(request, &text)).await);
@@ -86,7 +86,7 @@ impl Reader<'_> {
             Command::Quit => finish_if_sent(self.reply(PendingReply::Quit).await),
             command => {
                 let effect = PendingEffect::from_command(&command);
-                let taken = self.handle_command(command, &text, only_own).await;
+                let taken = self.handle_command(command, &text, is_flagged).await;
                 self.note_effect(effect);
                 continue_if_sent(taken)
             }
@@ -175,6 +175,7 @@ impl Reader<'_> {
             Request::Schedule(command) => (any, PendingReply::Schedule(command)),
             Request::Conversation(command) => (any, PendingReply::Conversation(command)),
             Request::Refusing(command) => (any, PendingReply::Refusing(command)),
+            Request::Position(command) => (None, PendingReply::Position(command.into())),
             Request::People(command) => (any, PendingReply::People(command)),
             Request::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
             // Name the connection at once, because the next write must carry the name.
@@ -196,7 +197,7 @@ impl Reader<'_> {
                     PendingReply::Stop(Box::new((key, stop.after, stop.detaches))),
                 )
             }
-            Request::Command(_) | Request::CancelOwn(_) | Request::JobWrite(_) | Request::Calls => {
+            Request::Command(_) | Request::FlaggedChange(_) | Request::JobWrite(_) | Request::Calls => {
                 unreachable!("`line` takes the requests that may use the writer")
             }
         };
@@ -205,9 +206,9 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Handles `command`, which was parsed from the line `text`. `only_own` is true for a `CANCEL` with `--own`.
+    /// Handles `command`, which was parsed from the line `text`. `is_flagged` is true for a [`Request::FlaggedChange`].
     /// Returns `None` if the connection has ended.
-    async fn handle_command(&mut self, command: Command<'_>, text: &Bytes, only_own: bool) -> Option<()> {
+    async fn handle_command(&mut self, command: Command<'_>, text: &Bytes, is_flagged: bool) -> Option<()> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
@@ -226,7 +227,7 @@ impl Reader<'_> {
                 self.open_batch(count, None);
                 return Some(());
             }
-            Command::Topic(change) => Box::pin(self.change_topic(&change, only_own)).await?,
+            Command::Topic(change) => Box::pin(self.change_topic(&change, is_flagged)).await?,
             Command::Ack {
                 topic,
                 group,
@@ -323,12 +324,12 @@ impl Reader<'_> {
     async fn change_topic(
         &mut self,
         change: &TopicCommand<'_>,
-        only_own: bool,
+        is_flagged: bool,
     ) -> Option<Result<(), WriteError>> {
         let TopicAction::Cancel { id } = &change.op else {
-            return Some(self.writer.change_topic(change).await);
+            return Some(self.writer.change_topic(change, is_flagged).await);
         };
-        let request = self.writer.prepare_cancel(change, id, only_own).await;
+        let request = self.writer.prepare_cancel(change, id, is_flagged).await;
         if request.reads_message() {
             self.await_answers().await?;
         }

@@ -58,6 +58,7 @@ impl Responder<'_> {
                     number: subscription.number,
                     task: runtime::spawn(send_changes(watch, subscription)).abort_handle(),
                     membership: None,
+                    sent: None,
                 };
                 self.subscriptions.insert(key, subscribed);
             }

@@ -1,12 +1,15 @@
 //! Answers `SUB`, and `SUBSCRIBE` commands that name no group.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use wiber_broker::{AuthorizedSubscription, platform::runtime, read::cursor::NextRead};
 use wiber_protocol::line::{KeySubscribeCommand, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
-use crate::line::{pages::RecordFormat, subscription::Subscription};
+use crate::line::{
+    pages::RecordFormat,
+    subscription::{Sent, Subscription},
+};
 
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records as `RECORD` lines, beginning at the requested position. If this connection
@@ -74,10 +77,11 @@ impl Responder<'_> {
         following: AuthorizedSubscription,
         order: Option<Duration>,
     ) {
-        let subscription = self.next_subscription(key.clone());
+        let (subscription, sent) = (self.next_subscription(key.clone()), Arc::<Sent>::default());
         let subscribed = Subscribed {
             number: subscription.number,
-            task: runtime::spawn(subscription.run(following, order)).abort_handle(),
+            sent: order.is_none().then(|| sent.clone()),
+            task: runtime::spawn(subscription.run(following, order, sent)).abort_handle(),
             membership: None,
         };
         self.subscriptions.insert(key, subscribed);

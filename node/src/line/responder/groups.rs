@@ -252,6 +252,7 @@ impl Responder<'_> {
                     task: runtime::spawn(subscription.run_member(group.to_owned(), feed, self.address))
                         .abort_handle(),
                     membership: Some((group.to_owned(), membership)),
+                    sent: None,
                 };
                 // This drops an earlier subscription to the same topic. If that subscription was a member of a group,
                 // its unacknowledged records are redelivered.

@@ -92,6 +92,7 @@ impl Responder<'_> {
             number: subscription.number,
             task: runtime::spawn(subscription.run_waits(waits.clone())).abort_handle(),
             membership: None,
+            sent: None,
         };
         self.subscriptions.insert(key, subscribed);
         self.waits.insert(waits).clone()

@@ -66,6 +66,7 @@ impl Responder<'_> {
             number: subscription.number,
             task: runtime::spawn(send_texts(listener, subscription)).abort_handle(),
             membership: None,
+            sent: None,
         };
         self.subscriptions.insert(key, subscribed);
         Ok(PeopleReply::Relaying)

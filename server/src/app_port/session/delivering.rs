@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{Session, subscribing::Source};
 use crate::app_port::{
+    cursor::Stop,
     mailbox::MailboxItem,
     refusal::{Refusal, UnsubscribeReason},
 };
@@ -41,10 +42,17 @@ impl Session {
             };
             let context = &mut Context::from_waker(&waker);
             while let Poll::Ready(next) = cursor.poll_frame(context, self.mailbox.codec, &user.account) {
-                let Some(frame) = next else {
-                    self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
-                    task.wake_by_ref();
-                    break;
+                let frame = match next {
+                    Ok(frame) => frame,
+                    Err(Stop::LostPosition) => {
+                        self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
+                        task.wake_by_ref();
+                        break;
+                    }
+                    Err(Stop::Stale) => {
+                        self.mailbox.close(Refusal::NOT_CURRENT);
+                        break;
+                    }
                 };
                 bytes += frame.len();
                 frames.push(frame);

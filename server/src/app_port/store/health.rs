@@ -1,11 +1,15 @@
-//! Finds out whether all users are refused, and why. The metrics and the page get the result from the port's figures.
+//! Finds out whether all users are refused, and why. A load balancer asks `/healthz`. The metrics and the page get the result from the port's figures.
 //! `wiber status` and other gateways get it from a node, because they do not know this gateway.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
-use wiber_protocol::gateway::{Refusing, UserOutage};
+use wiber_client::calls::CallError;
+use wiber_protocol::{
+    calls::{Call, Reply},
+    gateway::{Refusing, UserOutage},
+};
 
 use super::Store;
 use crate::{app_figures::Health, app_port::limits::Limits};
@@ -16,6 +20,13 @@ const REFUSED_SOCKET_MEMORY: Duration = Duration::from_secs(10);
 const DENIED_SEND_MEMORY: Duration = Duration::from_mins(3);
 /// The cluster counts as unavailable only after this time, which is longer than a start or an election takes.
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(3);
+/// The health check waits this long, which is more than an election takes.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 or later: upgrade the nodes.";
+const NO_MAJORITY: &str = "This gateway does not reach a majority of the nodes, or they refuse its login.";
+const NO_STATUS: &str =
+    "This gateway stores no message, because it gets no status from the nodes' admin ports.";
+const NO_SOCKET: &str = "This gateway has as many sockets as its limit of open files allows.";
 
 /// The times of the failures that no node's status shows.
 #[derive(Default)]
@@ -26,6 +37,34 @@ pub(super) struct Failures {
 }
 
 impl Store {
+    /// Fails with the reason if this gateway cannot serve a further user. A full disk does not count: users can still read,
+    /// and no other gateway would do better.
+    pub(crate) async fn check_ready(&self) -> Result<(), &'static str> {
+        self.check_nodes()?;
+        // Any strong read needs a majority, so make an arbitrary one: ask whether the user `-` was removed.
+        let (call, until) = (Call::Removal("-".to_owned()), Instant::now() + READY_TIMEOUT);
+        match Box::pin(self.client.call(call, until, &mut 0, Reply::removal)).await {
+            Err(CallError::OldNodes) => Err(OLD_NODES),
+            Err(_) => Err(NO_MAJORITY),
+            Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
+            Ok(_) if self.has_most_sockets() => Err(NO_SOCKET),
+            Ok(_) => Ok(()),
+        }
+    }
+
+    /// Fails with the reason if it is known, without asking the nodes, that no user can connect.
+    pub(crate) fn check_nodes(&self) -> Result<(), &'static str> {
+        match (self.people.has_only_old_nodes(), self.people.is_stale()) {
+            (true, _) => Err(OLD_NODES),
+            (_, true) => Err(NO_MAJORITY),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_most_sockets(&self) -> bool {
+        self.figures.sockets() >= self.figures.max_sockets.load(Relaxed)
+    }
+
     pub(crate) fn note_refused_socket(&self) {
         self.failures.lock().refused_socket = Some(Instant::now());
     }
@@ -67,8 +106,7 @@ impl Store {
             ),
             (
                 UserOutage::Connections,
-                self.figures.sockets() >= self.figures.max_sockets.load(Relaxed)
-                    || is_within(failures.refused_socket, REFUSED_SOCKET_MEMORY),
+                self.has_most_sockets() || is_within(failures.refused_socket, REFUSED_SOCKET_MEMORY),
             ),
             (
                 UserOutage::Rights,

@@ -12,7 +12,10 @@ use wiber_protocol::{
     job_op::HEADER_CONTENT_TYPE,
     line::ConversationQuery,
 };
-use wiber_state::{Committed, Start as First};
+use wiber_state::{
+    Committed, Start as First,
+    mutant::{self, Mutant},
+};
 
 use super::{CallError, Calls, extent::Extent};
 use crate::{
@@ -86,6 +89,9 @@ impl Calls {
         let mut query = extent.query(First::AtLeast(1), limit.min(PAGE_MESSAGES));
         match start {
             Start::After(offset) => query.start = First::At(offset + 1),
+            Start::Before(offset) if mutant::is_broken(Mutant::OlderPageOverlaps) => {
+                query.end = query.end.min(offset + 1);
+            }
             Start::Before(offset) => query.end = offset.clamp(1, query.end),
             Start::Oldest | Start::Newest => {}
         }

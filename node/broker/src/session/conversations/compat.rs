@@ -70,17 +70,19 @@ impl Session {
     }
 
     /// In log format 7, refuses a session with the address and the login of a running gateway of 0.4.0.
-    pub(super) fn refuse_old_gateway(&self) -> Result<(), AccessError> {
-        let format = &self.broker.serving_replica()?.log_format;
-        let is_own = |address, user: Option<&str>| {
-            self.from.is_some_and(|from| from.ip() == address) && user == self.user()
-        };
-        match format.old_gateways.find(is_own) {
-            Some(address) if format.current() >= PARTICIPANTS_FORMAT => Err(Unavailable::OutOfService(format!(
+    pub(super) async fn refuse_old_gateway(&self) -> Result<(), AccessError> {
+        let replica = self.broker.serving_replica()?;
+        if let Some(address) = self.from.map(|from| from.ip())
+            && replica.log_format.current() >= PARTICIPANTS_FORMAT
+            && (replica.log_format.old_gateways)
+                .has(replica.started, address, self.user())
+                .await
+        {
+            return Err(Unavailable::OutOfService(format!(
                 "the gateway of 0.4.0 at {address} cannot serve users in log format 7; upgrade that gateway"
             ))
-            .into()),
-            _ => Ok(()),
+            .into());
         }
+        Ok(())
     }
 }

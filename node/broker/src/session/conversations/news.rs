@@ -9,6 +9,7 @@ use wiber_protocol::{
     conversation::MAX_AT_ONCE,
     people::{NewsPage, NewsPosition, REMOVALS_TOPIC},
 };
+use wiber_state::mutant::{self, Mutant};
 
 use super::{removals, summaries::summaries};
 use crate::{
@@ -94,15 +95,10 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<Changes, FetchError> {
-    // End the page at the last entry that was announced to watchers. The state may have applied later entries, but
-    // their conversation changes are not recorded yet, so the page would skip them. If nothing was announced yet, use
-    // the state's index.
-    let (loaded, announced) = (
-        replica.applied_index(),
-        *replica.watermarks.watch_applied().borrow(),
-    );
-    let applied = if announced == 0 { loaded } else { announced };
-    let mut page = replica.watermarks.conversations.page(after.log_index, applied);
+    let after_index = after
+        .log_index
+        .saturating_sub(mutant::is_broken(Mutant::NewsRepeated).into());
+    let mut page = (replica.watermarks.conversations).page(after_index, replica.announced_index());
     let keys: Vec<_> = {
         let state = replica.await_complete_state().await?;
         let table = state.topics.get(REMOVALS_TOPIC).and_then(|topic| topic.table());

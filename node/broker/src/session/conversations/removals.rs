@@ -55,7 +55,7 @@ impl Session {
     /// Returns the last removal of each of these users, with a strong read.
     pub async fn removals(&self, people: &[String]) -> Result<Vec<Removal>, ReadError> {
         let removals = self.last_removals(people).await?;
-        self.refuse_old_gateway()?;
+        self.refuse_old_gateway().await?;
         Ok(removals)
     }
 

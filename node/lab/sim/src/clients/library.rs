@@ -9,8 +9,9 @@
 
 mod calls;
 mod chat;
+pub(super) mod gateway;
 mod member;
-mod outside;
+pub(super) mod outside;
 mod publisher;
 mod queues;
 mod reader;

@@ -12,6 +12,7 @@ mod filling;
 mod founding;
 mod full_disks;
 mod fuzz;
+mod gateway;
 mod healthy;
 mod hung_disks;
 mod imports;

@@ -337,6 +337,11 @@ fn a_failure_that_the_figures_miss_is_detected() {
 }
 
 #[test]
+fn a_running_job_that_a_purge_spares_is_detected() {
+    assert_detected_as(Mutant::PurgeSparesRunning, "outlives a purge");
+}
+
+#[test]
 fn a_successor_beside_its_running_job_is_detected() {
     assert_detected_as(Mutant::SuccessorNotHeld, "two jobs of a unique name may run");
 }

@@ -62,7 +62,14 @@ struct Action<'a> {
 impl Clients {
     pub(crate) fn start_chat(cluster: &Cluster) -> Self {
         let clients = Self::without_tasks(cluster, 1);
-        tokio::spawn(clients.publisher(0).run());
+        // A gateway's faults last long, so its people are slow.
+        let pauses_ms = if cluster.world.settings().has_gateway {
+            clients.start_gateway();
+            [10, 500]
+        } else {
+            tokio::spawn(clients.publisher(0).run());
+            [4, 50]
+        };
         let pinned = cluster.hosts.iter().map(|host| {
             let mut outside = SimulatedOutside::new(&clients, clients.dice("pinned", host.index as u64));
             outside.only_host = Some(host.index);
@@ -79,7 +86,7 @@ impl Clients {
             for number in (0..u64::MAX).take_while(|_| !clients.is_winding_down()) {
                 clients.busy.fetch_add(1, Relaxed);
                 tokio::spawn(people.clone().act(number));
-                sleep(dice.duration_between(0, dice.pick(&[4, 50]))).await;
+                sleep(dice.duration_between(0, dice.pick(&pauses_ms))).await;
             }
         });
         clients

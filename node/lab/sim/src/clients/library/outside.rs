@@ -1,11 +1,15 @@
 //! Simulated connections and random numbers for the client library.
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
     pin::Pin,
-    task::{Context, Poll},
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, ReadBuf},
     time::{Instant, Sleep, sleep, sleep_until},
@@ -20,6 +24,73 @@ pub(super) struct SimulatedOutside {
     dice: Dice,
     /// If set, all other hosts refuse the connection.
     pub only_host: Option<usize>,
+    pub links: Option<Links>,
+}
+
+/// What is wrong with the way from a node to a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Nothing arrives, and no connection opens.
+    Cut,
+    /// Each connection carries [`SLOW_BYTES`] in each [`LINK_TICK`].
+    Slow,
+}
+
+const LINK_TICK: Duration = Duration::from_millis(100);
+const SLOW_BYTES: usize = 100;
+
+/// The faults of one client's links, by host.
+#[derive(Clone, Default)]
+pub struct Links(Arc<Mutex<BTreeMap<usize, LinkFault>>>);
+
+impl Links {
+    pub fn set(&self, host: usize, fault: LinkFault) {
+        self.0.lock().insert(host, fault);
+    }
+
+    pub fn heal(&self) {
+        self.0.lock().clear();
+    }
+
+    fn fault(&self, host: usize) -> Option<LinkFault> {
+        self.0.lock().get(&host).copied()
+    }
+}
+
+/// The receiving side of a connection over a link that can have a fault.
+struct FaultyReader {
+    stream: Incoming,
+    links: Links,
+    host: usize,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl AsyncRead for FaultyReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            if let Some(pause) = &mut self.pause {
+                ready!(pause.as_mut().poll(cx));
+                self.pause = None;
+            }
+            match self.links.fault(self.host) {
+                None => return Pin::new(&mut self.stream).poll_read(cx, buffer),
+                Some(LinkFault::Cut) => self.pause = Some(Box::pin(sleep(LINK_TICK))),
+                Some(LinkFault::Slow) => break,
+            }
+        }
+        let mut bytes = [0; SLOW_BYTES];
+        let mut part = ReadBuf::new(&mut bytes[..SLOW_BYTES.min(buffer.remaining())]);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
+        buffer.put_slice(part.filled());
+        if part.filled().len() == SLOW_BYTES {
+            self.pause = Some(Box::pin(sleep(LINK_TICK)));
+        }
+        Poll::Ready(Ok(()))
+    }
 }
 
 impl SimulatedOutside {
@@ -28,6 +99,7 @@ impl SimulatedOutside {
             clients: clients.clone(),
             dice,
             only_host: None,
+            links: None,
         }
     }
 
@@ -39,7 +111,8 @@ impl SimulatedOutside {
         if self.only_host.is_some_and(|only| only != host) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        if cluster.network.is_silent(host) {
+        let is_cut_off = (self.links.as_ref()).is_some_and(|links| links.fault(host) == Some(LinkFault::Cut));
+        if is_cut_off || cluster.network.is_silent(host) {
             // A host without power does not answer, so the connection attempt never ends.
             return std::future::pending().await;
         }
@@ -55,6 +128,15 @@ impl SimulatedOutside {
             })
         } else {
             Box::new(read)
+        };
+        let incoming = match self.links.clone() {
+            Some(links) => Box::new(FaultyReader {
+                stream: incoming,
+                links,
+                host,
+                pause: None,
+            }),
+            None => incoming,
         };
         Ok((incoming, Box::new(write)))
     }

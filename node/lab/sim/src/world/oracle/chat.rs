@@ -2,6 +2,7 @@
 //! only tells it which records were stored, and where purges and expiry have left a topic's start.
 
 mod answers;
+mod deliveries;
 
 use std::collections::{BTreeMap, BTreeSet};
 

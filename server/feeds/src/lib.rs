@@ -5,39 +5,45 @@
 //!
 //! Feeds of single topics share a few connections ([`Tails`]). A feed for a topic pattern or a key pattern needs its
 //! own connection, because the node does not say which pattern a record has matched.
+//!
+//! Each connection [proves that it is current](wiber_client::witness), or its readers get a notice that they are stale.
+//! This crate is apart from the gateway so that the simulation can run it.
 
+mod budget;
 mod event;
 mod feed;
+mod news;
 mod reader;
 mod recent;
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::Semaphore,
+    sync::{Semaphore, watch},
     time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
 use wiber_client::{
     Client, Detailed, Subscribe, Subscription, SubscriptionEvent,
     tails::{Tail, TailEvent, Tails, TopicEnd},
+    witness::{NOT_CURRENT, Witness},
 };
-use wiber_telemetry::metrics::{Kind, Page};
 
-pub(crate) use self::{
-    event::{Encoding, Event, Notice, Record},
+pub use self::{
+    budget::{Budget, Charge, Permit},
+    event::{Encoding, Event, Notice, REWOUND, Record},
+    news::{NewsEvent, follow_news},
     reader::Reader,
 };
 use self::{
     feed::{EndReason, Feed, TopicIncarnation},
     recent::RecentRecords,
 };
-use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of single-key readers that get a subscription of their own. For a few readers of a busy topic that is
@@ -50,11 +56,20 @@ const MAX_UNSHARED_KEY_READERS: usize = 64;
 /// Identifies a shared subscription (a feed): `(topic or topic pattern, key pattern)`.
 type FeedKey = (Arc<str>, Option<Arc<str>>);
 
-pub(crate) struct Feeds {
-    pub(crate) tails: Tails,
+/// How often the cluster was replaced and rewound. A reader's position holds only in the era in which it began.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Era {
+    replacements: u64,
+    rewinds: u64,
+}
+
+pub struct Feeds {
+    pub tails: Tails,
+    pub witness: Witness,
     client: Client,
-    cluster: Cluster,
-    open: Mutex<HashMap<FeedKey, Weak<SubscribedFeed>>>,
+    /// Changes only under the lock of `open`.
+    era: watch::Sender<Era>,
+    open: Mutex<BTreeMap<FeedKey, Weak<SubscribedFeed>>>,
     recent: Arc<RecentRecords>,
     lone_keys: Arc<Semaphore>,
 }
@@ -86,17 +101,51 @@ impl Drop for SubscribedFeed {
 }
 
 impl Feeds {
-    pub(crate) fn start(client: Client, cluster: Cluster) -> Arc<Self> {
+    pub fn start(client: Client) -> Arc<Self> {
+        let witness = Witness::start(&client);
         let feeds = Arc::new(Self {
-            tails: Tails::new(&client),
+            tails: Tails::new(&client, witness.clone()),
+            witness: witness.clone(),
             client,
-            cluster: cluster.clone(),
+            era: watch::Sender::default(),
             open: Mutex::default(),
             recent: Arc::default(),
             lone_keys: Semaphore::new(MAX_UNSHARED_KEY_READERS).into(),
         });
-        tokio::spawn(maintain_feeds(Arc::downgrade(&feeds), cluster));
+        tokio::spawn(maintain_feeds(Arc::downgrade(&feeds), witness));
         feeds
+    }
+
+    /// Ends all readers, because the cluster was replaced by another one.
+    pub fn end_readers(&self) {
+        self.begin_era(|era| era.replacements += 1);
+    }
+
+    /// Returns the number of feeds, and the bytes of their recent records.
+    pub fn size(&self) -> (usize, usize) {
+        (self.open.lock().len(), self.recent.bytes())
+    }
+
+    /// Ends all feeds, and wakes their readers.
+    fn begin_era(&self, change: impl FnOnce(&mut Era)) {
+        let open = {
+            let mut open = self.open.lock();
+            self.era.send_modify(change);
+            std::mem::take(&mut *open)
+        };
+        for subscribed in open.values().filter_map(Weak::upgrade) {
+            subscribed.feed.end(EndReason::ClusterReplaced);
+        }
+    }
+
+    fn era(&self) -> Era {
+        *self.era.borrow()
+    }
+
+    fn await_end_of(&self, era: Era) -> impl Future<Output = ()> + Send + use<> {
+        let mut current = self.era.subscribe();
+        // An error means that the feeds are dropped, which ends the era too.
+        async move { drop(current.wait_for(|current| *current != era).await) }
     }
 
     fn find(&self, name: &FeedKey) -> Option<Arc<SubscribedFeed>> {
@@ -143,6 +192,7 @@ impl Feeds {
                         log_index,
                     } => filled.connect(node, next_offset, log_index),
                     TailEvent::Disconnected(reason) => filled.disconnect(reason),
+                    TailEvent::Stale(is_stale) => filled.set_stale(is_stale),
                     TailEvent::Ended(restart) => filled.end(EndReason::from_restart(restart.as_ref())),
                 });
                 Some((feed, Source::Tail(tail)))
@@ -172,7 +222,11 @@ impl Feeds {
                 position,
                 Some(node),
             );
-            let subscription = self.client.subscribe_to(&subscribe.clone().deletions()).ok()?;
+            let subscription =
+                (self
+                    .client
+                    .subscribe_audited(&subscribe.clone().deletions(), &self.witness, true))
+                .ok()?;
             let task = tokio::spawn(fill_pattern_feed(
                 feed.clone(),
                 subscription,
@@ -182,39 +236,20 @@ impl Feeds {
             Some((feed, Source::Task(AbortOnDropHandle::new(task))))
         })
     }
-
-    pub(crate) fn render_metrics(&self, page: &mut Page) {
-        let (feeds, bytes) = (self.open.lock().len(), self.recent.bytes());
-        page.write_single_metric(
-            Kind::Gauge,
-            "wiber_gateway_feeds",
-            "Subscriptions that sockets and event streams share.",
-            feeds,
-        );
-        page.write_single_metric(
-            Kind::Gauge,
-            "wiber_gateway_feed_bytes",
-            "Memory of the recent records of these subscriptions.",
-            bytes,
-        );
-    }
 }
 
-/// Drops old records, and ends all feeds when the cluster is replaced.
-async fn maintain_feeds(feeds: Weak<Feeds>, cluster: Cluster) {
-    let mut recreated = Box::pin(cluster.wait_until_recreated());
+/// Drops old records, and makes all readers begin again when the cluster is rewound.
+async fn maintain_feeds(feeds: Weak<Feeds>, witness: Witness) {
+    let mut rewinds = 0;
     loop {
-        let is_recreated = tokio::select! {
-            () = &mut recreated => true,
-            () = sleep(SWEEP_INTERVAL) => false,
-        };
+        tokio::select! {
+            biased;
+            () = witness.await_rewind(rewinds) => rewinds = witness.rewinds().count,
+            () = sleep(SWEEP_INTERVAL) => {}
+        }
         let Some(feeds) = feeds.upgrade() else { return };
-        if is_recreated {
-            recreated.set(cluster.wait_until_recreated());
-            let open = std::mem::take(&mut *feeds.open.lock());
-            for subscribed in open.values().filter_map(Weak::upgrade) {
-                subscribed.feed.end(EndReason::ClusterReplaced);
-            }
+        if feeds.era().rewinds != rewinds {
+            feeds.begin_era(|era| era.rewinds = rewinds);
         }
         feeds.recent.trim(Instant::now());
     }
@@ -241,7 +276,11 @@ async fn fill_pattern_feed(
             Detailed::Other(
                 SubscriptionEvent::Connected { node, .. } | SubscriptionEvent::ConnectedAfter { node, .. },
             ) => {
+                feed.set_stale(false);
                 feed.connect(node.into(), 0, 0);
+            }
+            Detailed::Other(SubscriptionEvent::Disconnected { reason }) if reason == NOT_CURRENT => {
+                feed.set_stale(true);
             }
             Detailed::Other(SubscriptionEvent::Disconnected { reason }) => feed.disconnect(reason.into()),
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {

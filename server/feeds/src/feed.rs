@@ -25,7 +25,7 @@ use super::event::Record;
 
 /// Why a feed gets no further records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EndReason {
+pub(crate) enum EndReason {
     ClusterReplaced,
     /// The topic's offsets have restarted at 1.
     Restarted,
@@ -34,7 +34,7 @@ pub(super) enum EndReason {
 }
 
 impl EndReason {
-    pub(super) fn from_restart(restart: Option<&Restart>) -> Self {
+    pub(crate) fn from_restart(restart: Option<&Restart>) -> Self {
         match restart {
             Some(Restart::Cluster { .. }) => Self::ClusterReplaced,
             Some(_) => Self::Restarted,
@@ -45,7 +45,7 @@ impl EndReason {
 
 /// Distinguishes a feed's topic from earlier and later topics of the same name.
 #[derive(Clone)]
-pub(super) struct TopicIncarnation {
+pub(crate) struct TopicIncarnation {
     pub cluster: Arc<str>,
     /// If the topic has records, it was created at a log index between `earliest` and `latest`.
     earliest: u64,
@@ -53,7 +53,7 @@ pub(super) struct TopicIncarnation {
 }
 
 impl TopicIncarnation {
-    pub(super) fn from_topic_end(end: &TopicEnd) -> Self {
+    pub(crate) fn from_topic_end(end: &TopicEnd) -> Self {
         Self {
             cluster: end.cluster.clone(),
             earliest: end.origin.created_index.unwrap_or(end.origin.applied_index),
@@ -61,7 +61,7 @@ impl TopicIncarnation {
         }
     }
 
-    pub(super) fn in_cluster(cluster: Arc<str>) -> Self {
+    pub(crate) fn in_cluster(cluster: Arc<str>) -> Self {
         Self {
             cluster,
             earliest: 0,
@@ -73,19 +73,19 @@ impl TopicIncarnation {
     ///
     /// Decides by the node's applied index. The topic's creation index would not work, because it is always 0 in log
     /// format 1.
-    pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
+    pub(crate) fn is_later_than(&self, origin: OriginLine) -> bool {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
 
     /// Returns whether a node's offsets refer to the same records as the feed's offsets.
-    pub(super) fn matches_node(&self, cluster: &str, origin: OriginLine) -> bool {
+    pub(crate) fn matches_node(&self, cluster: &str, origin: OriginLine) -> bool {
         *self.cluster == *cluster
             && !self.is_later_than(origin)
             && origin.created_index.is_some_and(|created| created <= self.latest)
     }
 }
 
-pub(super) struct Feed(Mutex<State>);
+pub(crate) struct Feed(Mutex<State>);
 
 struct State {
     /// Has every record from the position `first` to just before `next`.
@@ -98,6 +98,7 @@ struct State {
     /// How often the connection has failed. `failure` describes the last failure.
     failures: u32,
     failure: Arc<str>,
+    is_stale: bool,
     ending: Option<EndReason>,
     /// For the feed of a pattern: how often records were deleted before the feed received them.
     deletions: u32,
@@ -136,7 +137,7 @@ fn wake(state: MutexGuard<'_, State>, wakers: Vec<Waker>) {
 }
 
 impl Feed {
-    pub(super) fn new(numbering: TopicIncarnation, next: u64, node: Option<Arc<str>>) -> Arc<Self> {
+    pub(crate) fn new(numbering: TopicIncarnation, next: u64, node: Option<Arc<str>>) -> Arc<Self> {
         Arc::new(Self(Mutex::new(State {
             records: VecDeque::new(),
             first: next,
@@ -145,6 +146,7 @@ impl Feed {
             node,
             failures: 0,
             failure: Arc::default(),
+            is_stale: false,
             ending: None,
             deletions: 0,
             sleepers: BTreeMap::new(),
@@ -152,7 +154,7 @@ impl Feed {
         })))
     }
 
-    pub(super) fn push(&self, position: u64, record: Arc<Record>) {
+    pub(crate) fn push(&self, position: u64, record: Arc<Record>) {
         let (mut state, mut wakers) = (self.0.lock(), Vec::new());
         for hash in [0, hash_of(record.key.as_deref())] {
             state.take_sleepers((hash, 0)..=(hash, u64::MAX), &mut wakers);
@@ -163,7 +165,7 @@ impl Feed {
         wake(state, wakers);
     }
 
-    pub(super) fn drop_oldest(&self) {
+    pub(crate) fn drop_oldest(&self) {
         let mut state = self.0.lock();
         if let Some((position, _)) = state.records.pop_front() {
             state.first = state.first.max(position + 1);
@@ -175,7 +177,7 @@ impl Feed {
 
     /// Marks the feed as connected to `node`, which delivers records from the position `next` on. The node has
     /// confirmed that the topic's offsets did not restart up to `log_index`.
-    pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
+    pub(crate) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
         self.update_and_wake(|state| {
             state.node = Some(node);
             state.numbering.latest = state.numbering.latest.max(log_index);
@@ -185,17 +187,21 @@ impl Feed {
         });
     }
 
-    pub(super) fn disconnect(&self, reason: Arc<str>) {
+    pub(crate) fn disconnect(&self, reason: Arc<str>) {
         self.update_and_wake(|state| {
             (state.node, state.failure, state.failures) = (None, reason, state.failures.wrapping_add(1));
         });
     }
 
-    pub(super) fn record_deletion(&self) {
+    pub(crate) fn set_stale(&self, is_stale: bool) {
+        self.update_and_wake(|state| state.is_stale = is_stale);
+    }
+
+    pub(crate) fn record_deletion(&self) {
         self.update_and_wake(|state| state.deletions = state.deletions.wrapping_add(1));
     }
 
-    pub(super) fn end(&self, ending: EndReason) {
+    pub(crate) fn end(&self, ending: EndReason) {
         self.update_and_wake(|state| state.ending = state.ending.or(Some(ending)));
     }
 
@@ -206,18 +212,19 @@ impl Feed {
         wake(state, wakers);
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.0.lock().ending.is_some()
     }
 
-    pub(super) fn incarnation(&self) -> TopicIncarnation {
+    pub(crate) fn incarnation(&self) -> TopicIncarnation {
         self.0.lock().numbering.clone()
     }
 
     /// Returns whether the feed is connected to a node of `cluster` and has no record at or after `position`.
-    pub(super) fn is_caught_up_at(&self, cluster: Option<&str>, position: u64) -> bool {
+    pub(crate) fn is_caught_up_at(&self, cluster: Option<&str>, position: u64) -> bool {
         let state = self.0.lock();
         state.ending.is_none()
+            && !state.is_stale
             && state.node.is_some()
             && position >= state.next
             && cluster == Some(&state.numbering.cluster)
@@ -225,7 +232,7 @@ impl Feed {
 
     /// Returns an `EndReason` if the cluster was replaced or the topic's offsets restarted, which makes this feed
     /// outdated. `end` is a report of where the topic ends. It can reveal the change before the feed's own node does.
-    pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
+    pub(crate) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
             return Some(EndReason::ClusterReplaced);
@@ -236,9 +243,11 @@ impl Feed {
 }
 
 /// What a reader must do next.
-pub(super) enum NextStep {
+pub(crate) enum NextStep {
     Connected(Arc<str>),
     Disconnected(Arc<str>),
+    /// The reader has all that the feed has, and that may not be all that is committed.
+    Stale,
     /// The record at the cursor's position, and the number of records after it. The reader must advance the position.
     Record(Arc<Record>, u64),
     /// The reader is behind the feed. It must read the records below this position from the log.
@@ -249,7 +258,7 @@ pub(super) enum NextStep {
 }
 
 /// One reader's position and registration in a feed.
-pub(super) struct FeedCursor {
+pub(crate) struct FeedCursor {
     feed: Arc<Feed>,
     id: SeatId,
     pub position: u64,
@@ -261,12 +270,14 @@ pub(super) struct FeedCursor {
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
     /// The connection state that was last reported to the reader.
     pub is_connected: bool,
+    /// Whether the reader has got [`NextStep::Stale`]. It then gets records, but no `Connected` until the feed is current.
+    is_told_stale: bool,
     deletions: u32,
     failures: u32,
 }
 
 impl FeedCursor {
-    pub(super) fn new(feed: Arc<Feed>, position: u64, floor: u64, key: Option<Arc<str>>) -> Self {
+    pub(crate) fn new(feed: Arc<Feed>, position: u64, floor: u64, key: Option<Arc<str>>) -> Self {
         let mut state = feed.0.lock();
         state.last_seat += 1;
         let id = (hash_of(key.as_deref()), state.last_seat);
@@ -280,12 +291,23 @@ impl FeedCursor {
             floor,
             key: key.map(|key| (key, Arc::default())),
             is_connected: false,
+            is_told_stale: false,
             deletions,
             failures,
         }
     }
 
-    pub(super) fn poll_next_step(&mut self, waker: &Waker) -> Poll<NextStep> {
+    /// For a reader that is loading a page: completes if it must be told that the feed is stale.
+    pub(crate) fn poll_stale(&mut self, waker: &Waker) -> Poll<()> {
+        let mut state = self.feed.0.lock();
+        if state.is_stale && !std::mem::replace(&mut self.is_told_stale, true) {
+            return Poll::Ready(());
+        }
+        state.sleepers.insert(self.id, (waker.clone(), None));
+        Poll::Pending
+    }
+
+    pub(crate) fn poll_next_step(&mut self, waker: &Waker) -> Poll<NextStep> {
         let mut state = self.feed.0.lock();
         if let Some((_, woken_at)) = &self.key {
             let is_asleep = matches!(state.sleepers.get(&self.id), Some((_, Some(_))));
@@ -297,6 +319,10 @@ impl FeedCursor {
         }
         if std::mem::replace(&mut self.deletions, state.deletions) != state.deletions {
             return Poll::Ready(NextStep::Deleted);
+        }
+        if self.is_told_stale {
+            self.is_connected = state.is_stale && state.node.is_some();
+            self.is_told_stale = state.is_stale;
         }
         let first = state.first.max(self.floor);
         if self.is_connected && self.position >= first {
@@ -327,6 +353,10 @@ impl FeedCursor {
                 NextStep::Disconnected(state.failure.clone())
             }
             Some(_) if self.position < first.min(state.next) => NextStep::Behind(first.min(state.next)),
+            _ if state.is_stale && !self.is_told_stale => {
+                self.is_told_stale = true;
+                NextStep::Stale
+            }
             _ => {
                 let is_at_end = self.is_connected && self.position >= state.next;
                 let woken_at = self.key.as_ref().filter(|_| is_at_end).map(|(_, at)| at.clone());

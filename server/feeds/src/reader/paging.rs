@@ -7,12 +7,13 @@ use std::{
 };
 
 use tokio::time::sleep;
-use wiber_client::{Consistency, Holding, Meter as _, Need, Read, ReadError, ReadFrom};
+use wiber_client::{Consistency, Holding, Need, Read, ReadError, ReadFrom};
 
 use super::wanted::ReaderSpec;
 use crate::{
-    connections::{Charge, Connection},
-    feeds::{event::Record, feed::Feed},
+    budget::{Budget, Charge},
+    event::Record,
+    feed::Feed,
 };
 
 const PAGE_BYTES: usize = 128 << 10;
@@ -38,9 +39,12 @@ pub(super) enum PageResult {
     Obsolete,
 }
 
-fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behind: u64) -> PageResult {
+fn page(connection: &Arc<dyn Budget>, records: Vec<Arc<Record>>, next: u64, behind: u64) -> PageResult {
     PageResult::Records(Box::new(Page {
-        _charge: connection.charge(records.iter().map(|record| record.bytes).sum()),
+        _charge: Charge::new(
+            connection.clone(),
+            records.iter().map(|record| record.bytes).sum(),
+        ),
         records: records.into_iter(),
         next,
         behind,
@@ -50,11 +54,11 @@ fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behi
 /// Returns a page with one large record, once the memory budget has room for it. Returns `Obsolete` if the feed has
 /// dropped the record in the meantime.
 pub(super) async fn load_large_record(
-    connection: Arc<Connection>,
+    connection: Arc<dyn Budget>,
     record: Weak<Record>,
     position: u64,
 ) -> PageResult {
-    let _room = acquire_when_drained(&connection, || connection.room(Need::Record)).await;
+    let _room = acquire_when_drained(&*connection, || connection.room(Need::Record)).await;
     record.upgrade().map_or(PageResult::Obsolete, |record| {
         page(&connection, vec![record], position + 1, 0)
     })
@@ -62,7 +66,7 @@ pub(super) async fn load_large_record(
 
 /// Waits until the client has read its earlier records, and then acquires a resource with `acquire`. The client's other
 /// readers may queue more records meanwhile. In that case, releases the resource and waits again.
-async fn acquire_when_drained<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
+async fn acquire_when_drained<F: Future>(connection: &dyn Budget, acquire: impl Fn() -> F) -> F::Output {
     loop {
         if let Some(pause) = connection.pause() {
             pause.await;
@@ -76,7 +80,10 @@ async fn acquire_when_drained<F: Future>(connection: &Connection, acquire: impl 
 
 /// Reads the first page of `offsets` from the log.
 pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64>) -> PageResult {
-    let turn = acquire_when_drained(&wanted.connection, || wanted.connection.acquire_catch_up_permit()).await;
+    let turn = acquire_when_drained(&*wanted.connection, || {
+        wanted.connection.acquire_catch_up_permit()
+    })
+    .await;
     let mut reason = String::new();
     // Try a local read first, because it needs no majority. A local read finds nothing if the answering node lags
     // behind the feed's node. In that case, fall back to a strong read, which waits for the lagging node or uses

@@ -99,6 +99,7 @@ fn every_reader_gets_its_records_once_and_in_order() {
                 )),
                 1 => feed.disconnect("lost".into()),
                 2 | 3 => feed.connect("n2".into(), next, 0),
+                12 => feed.set_stale(some == 0),
                 4..8 => feed.drop_oldest(),
                 8..12 => {
                     log.push((next + some, key));
@@ -137,4 +138,31 @@ fn the_records_of_other_keys_cost_a_reader_nothing() {
     push(&feed, 2, Some("a"));
     client.finish(&log);
     assert_eq!((client.got, client.reads), (vec![2], 0));
+}
+
+#[test]
+fn a_stale_feed_says_so_once_after_its_records_and_connects_only_when_it_is_current() {
+    let feed = feed();
+    let mut seat = FeedCursor::new(feed.clone(), 1, 1, None);
+    let mut steps = || {
+        let words = std::iter::from_fn(|| match seat.poll_next_step(Waker::noop()) {
+            Poll::Pending => None,
+            Poll::Ready(NextStep::Record(..)) => {
+                seat.position += 1;
+                Some("record")
+            }
+            Poll::Ready(NextStep::Connected(_)) => Some("connected"),
+            Poll::Ready(NextStep::Stale) => Some("stale"),
+            Poll::Ready(_) => Some("other"),
+        });
+        words.collect::<Vec<_>>().join(" ")
+    };
+    push(&feed, 1, None);
+    feed.set_stale(true);
+    assert_eq!(steps(), "connected record stale");
+    feed.connect("n2".into(), 2, 0);
+    push(&feed, 2, None);
+    assert_eq!(steps(), "record");
+    feed.set_stale(false);
+    assert_eq!(steps(), "connected");
 }

@@ -10,13 +10,16 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use wiber_client::{Holding, Meter as _, SubscriptionEvent};
+use wiber_client::{Holding, SubscriptionEvent};
+#[cfg(feature = "mutants")]
+use wiber_state::mutant::{self, Mutant};
 
 use super::{
+    failures::Failures,
     paging::{self, Page, PageResult},
     wanted::{ReaderSpec, Sharing},
 };
-use crate::feeds::{
+use crate::{
     SubscribedFeed,
     event::Event,
     feed::{EndReason, FeedCursor, NextStep},
@@ -35,6 +38,7 @@ pub(super) struct FeedReader {
     loading: Option<AbortOnDropHandle<PageResult>>,
     page: Option<Box<Page>>,
     lag_told_at: Option<Instant>,
+    failed_pages: Failures,
 }
 
 impl FeedReader {
@@ -50,6 +54,7 @@ impl FeedReader {
             loading: None,
             page: None,
             lag_told_at: None,
+            failed_pages: Failures::default(),
         }
     }
 
@@ -65,7 +70,9 @@ impl FeedReader {
                 return Poll::Ready(Ok(Event::Record(record)));
             }
             let event = if let Some(loading) = &mut self.loading {
-                let paged = ready!(loading.poll_unpin(context));
+                let Poll::Ready(paged) = loading.poll_unpin(context) else {
+                    return self.seat.poll_stale(context.waker()).map(|()| Ok(Event::stale()));
+                };
                 self.loading = None;
                 self.handle_page(paged.unwrap_or_else(|error| PageResult::Failed(error.to_string())))
             } else {
@@ -96,6 +103,11 @@ impl FeedReader {
                 self.seat.position += 1;
                 Event::Record(record)
             }
+            #[cfg(feature = "mutants")]
+            NextStep::Behind(until) if mutant::is_broken(Mutant::RejoinSkipsRecords) => {
+                self.seat.position = until;
+                return Ok(None);
+            }
             NextStep::Behind(until) if wanted.sharing == Sharing::Topic => {
                 self.load(paging::read(
                     wanted.clone(),
@@ -110,6 +122,7 @@ impl FeedReader {
                 to: position - 1,
             }
             .into(),
+            NextStep::Stale => Event::stale(),
             NextStep::Ended(ending) => return Err(ending),
             NextStep::Connected(node) if wanted.sharing == Sharing::Topics => {
                 SubscriptionEvent::ConnectedAfter {
@@ -131,10 +144,14 @@ impl FeedReader {
     }
 
     fn load(&mut self, loading: impl Future<Output = PageResult> + Send + 'static) {
+        self.failed_pages.begin_attempt();
         self.loading = Some(AbortOnDropHandle::new(tokio::spawn(loading)));
     }
 
     fn handle_page(&mut self, paged: PageResult) -> Option<Event> {
+        if !matches!(paged, PageResult::Failed(_)) {
+            self.failed_pages.clear();
+        }
         let event = match paged {
             PageResult::Records(page) => {
                 let behind = page.behind;
@@ -144,13 +161,13 @@ impl FeedReader {
             }
             PageResult::Deleted(to) => {
                 let from = Some(std::mem::replace(&mut self.seat.position, to));
-                SubscriptionEvent::Skipped { from, to }
+                SubscriptionEvent::Skipped { from, to }.into()
             }
-            PageResult::Failed(reason) => SubscriptionEvent::Disconnected { reason },
+            PageResult::Failed(reason) => self.failed_pages.add(reason),
             PageResult::Obsolete => return None,
         };
         self.seat.is_connected = false;
-        Some(event.into())
+        Some(event)
     }
 
     fn lag_notice(&mut self, records: u64) -> Option<Event> {

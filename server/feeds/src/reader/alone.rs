@@ -4,18 +4,17 @@
 use std::{
     sync::Arc,
     task::{Context, Poll, ready},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use async_stream::stream;
 use futures_util::{StreamExt as _, stream::BoxStream};
-use wiber_client::{Detailed, LineError, Restart, Subscribe, SubscriptionEvent};
+use wiber_client::{Detailed, LineError, Restart, Subscribe, SubscriptionEvent, witness::NOT_CURRENT};
 
 use super::{
     seated::FeedReader,
     wanted::{ReaderSpec, Sharing},
 };
-use crate::feeds::event::{Event, Notice, Record};
+use crate::event::{Event, Record};
 
 pub(super) struct UnsharedReader {
     events: BoxStream<'static, Event>,
@@ -37,28 +36,31 @@ impl UnsharedReader {
         subscribe: &Subscribe,
         is_near_end: bool,
     ) -> Result<Box<Self>, LineError> {
-        let mut subscription = wanted.client().subscribe_to(&subscribe.clone().deletions())?;
+        let mut subscription = (wanted.client()).subscribe_audited(
+            &subscribe.clone().deletions(),
+            &wanted.feeds.witness,
+            is_near_end,
+        )?;
         let events = stream! {
             loop {
                 yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
-                    // The cluster was replaced, so end the reader. `Cluster::wait_until_recreated` usually does that, but it does
+                    // The cluster was replaced, so end the reader. `Feeds::end_readers` usually does that, but the gateway does
                     // not detect a new cluster while a node of the old one still runs.
                     (_, Some(Restart::Cluster { .. })) => return,
                     (Detailed::Record(record), _) => Event::Record(Record::new(record, None)),
                     (Detailed::Live, _) => Event::Live,
-                    (Detailed::Other(event), restart) => Event::Notice(Box::new(Notice { event, restart })),
+                    (Detailed::Other(SubscriptionEvent::Disconnected { reason }), _) if reason == NOT_CURRENT => Event::stale(),
+                    (Detailed::Other(SubscriptionEvent::Skipped { to, .. }), Some(restart)) => Event::restart(to, restart.to_string()),
+                    (Detailed::Other(event), _) => event.into(),
                 };
             }
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(Box::new(Self {
-            events: events
-                .take_until(wanted.feeds.cluster.wait_until_recreated())
-                .boxed(),
+            events: events.take_until(wanted.feeds.await_end_of(wanted.era)).boxed(),
             hides_connection: false,
             place: None,
             is_near_end,
-            began_us: now.as_micros().try_into().unwrap_or(i64::MAX),
+            began_us: wanted.feeds.witness.now_us(),
         }))
     }
 

@@ -9,34 +9,66 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_client::{RecordDetails, Restart, SubscriptionEvent};
+use wiber_client::{RecordDetails, SubscriptionEvent, witness::NOT_CURRENT};
 
 /// The approximate memory of a record without its content.
 const RECORD_OVERHEAD_BYTES: usize = 768;
 
-pub(crate) enum Event {
+/// The [`Notice::restart`] after a [rewind](wiber_client::witness).
+pub const REWOUND: &str =
+    "the cluster went back to an older copy of its data, so earlier positions are invalid";
+
+pub enum Event {
     Record(Arc<Record>),
     /// A table subscription has delivered the current value of every key. Later records are live updates.
     Live,
     Notice(Box<Notice>),
 }
 
-pub(crate) struct Notice {
+pub struct Notice {
     /// The subscription's event, which is never a record.
     pub event: SubscriptionEvent,
-    /// Set if `event` is `Skipped` and the topic's offsets restarted at 1.
-    pub restart: Option<Restart>,
+    /// Set if `event` is `Skipped` and the reader begins again. Says why its earlier positions are invalid.
+    pub restart: Option<String>,
+    /// Set if `event` is `Disconnected` and has lasted too long for a failover. Records can still follow, but the reader
+    /// is current again only from the next `Connected` on.
+    pub is_stale: bool,
+}
+
+impl Event {
+    pub(crate) fn stale() -> Self {
+        Self::Notice(Box::new(Notice {
+            event: SubscriptionEvent::Disconnected {
+                reason: NOT_CURRENT.to_owned(),
+            },
+            restart: None,
+            is_stale: true,
+        }))
+    }
+
+    /// Returns the notice that the reader begins again at the position `to`.
+    pub(crate) fn restart(to: u64, reason: String) -> Self {
+        Self::Notice(Box::new(Notice {
+            event: SubscriptionEvent::Skipped { from: None, to },
+            restart: Some(reason),
+            is_stale: false,
+        }))
+    }
 }
 
 impl From<SubscriptionEvent> for Event {
     fn from(event: SubscriptionEvent) -> Self {
-        Self::Notice(Box::new(Notice { event, restart: None }))
+        Self::Notice(Box::new(Notice {
+            event,
+            restart: None,
+            is_stale: false,
+        }))
     }
 }
 
 /// A form in which clients get records.
 #[derive(Clone, Copy)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     /// For `/live/records`.
     Frame,
     /// For event streams.
@@ -49,17 +81,17 @@ pub(crate) enum Encoding {
     AppProtobuf,
 }
 
-pub(crate) struct Record {
+pub struct Record {
     details: Box<RecordDetails>,
     encoded: [OnceLock<Bytes>; Encoding::AppProtobuf as usize + 1],
     /// The record's size in memory, without its encodings.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The shared byte counter. The record and its encodings count towards it while they exist.
     total: Option<Arc<AtomicUsize>>,
 }
 
 impl Record {
-    pub(super) fn new(details: Box<RecordDetails>, total: Option<Arc<AtomicUsize>>) -> Arc<Self> {
+    pub(crate) fn new(details: Box<RecordDetails>, total: Option<Arc<AtomicUsize>>) -> Arc<Self> {
         let optional = [&details.data, &details.header_block, &details.key]
             .into_iter()
             .flatten();
@@ -80,7 +112,7 @@ impl Record {
 
     /// Returns the record in `encoding`, and caches the result for all readers. `encode` runs only for the first
     /// reader, so its result must not depend on the reader.
-    pub(crate) fn encoded(&self, encoding: Encoding, encode: impl FnOnce(&RecordDetails) -> Bytes) -> Bytes {
+    pub fn encoded(&self, encoding: Encoding, encode: impl FnOnce(&RecordDetails) -> Bytes) -> Bytes {
         let encoded = self.encoded[encoding as usize].get_or_init(|| {
             let encoded = encode(&self.details);
             self.count_bytes(encoded.len());

@@ -22,25 +22,25 @@ const MAX_BYTES: usize = 32 << 20;
 const MAX_AGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct RecentRecords {
+pub(crate) struct RecentRecords {
     /// The feed of each record, and when the record arrived.
     arrivals: Mutex<VecDeque<(Arc<Feed>, Instant)>>,
     bytes: Arc<AtomicUsize>,
 }
 
 impl RecentRecords {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
-    pub(super) fn add(&self, feed: &Arc<Feed>, position: u64, details: Box<RecordDetails>) {
+    pub(crate) fn add(&self, feed: &Arc<Feed>, position: u64, details: Box<RecordDetails>) {
         let now = Instant::now();
         feed.push(position, Record::new(details, Some(self.bytes.clone())));
         self.trim(now);
         self.arrivals.lock().push_back((feed.clone(), now));
     }
 
-    pub(super) fn trim(&self, now: Instant) {
+    pub(crate) fn trim(&self, now: Instant) {
         let mut arrivals = self.arrivals.lock();
         while let Some((feed, at)) = arrivals.front()
             && (self.bytes() > MAX_BYTES || now - *at > MAX_AGE)

@@ -2,6 +2,7 @@
 //! several clients share. It leaves the feed if the feed can no longer serve it.
 
 mod alone;
+mod failures;
 mod paging;
 mod seated;
 mod wanted;
@@ -17,21 +18,22 @@ use futures_util::{FutureExt as _, Stream, future::BoxFuture};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use wiber_client::{
-    LineError, Meter as _, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
+    LineError, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
     tails::{EndError, TopicEnd},
 };
 
 use self::{
     alone::UnsharedReader,
+    failures::Failures,
     seated::FeedReader,
     wanted::{ReaderSpec, Sharing},
 };
 use super::{
     Feeds,
-    event::{Event, Notice},
+    budget::Budget,
+    event::{Event, REWOUND},
     feed::EndReason,
 };
-use crate::connections::Connection;
 
 /// The wait before a reader asks for its topic's end again. The wait is longer when many clients are connected.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,11 +41,14 @@ const LONGEST_RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A stream of a subscription's events. The stream ends only when the cluster is replaced. A reader that is not polled
 /// does not delay other readers.
-pub(crate) struct Reader {
+pub struct Reader {
     wanted: ReaderSpec,
     phase: Phase,
     cluster: Option<Arc<str>>,
     end: Option<TopicEnd>,
+    /// The subscription, if `wanted` cannot describe it because it is never shared.
+    unshareable: Option<Box<Subscribe>>,
+    failures: Failures,
 }
 
 enum Phase {
@@ -62,9 +67,9 @@ enum Phase {
 impl Reader {
     /// Creates the reader at once, even if no node answers. The reader's buffered records count towards the memory
     /// budget of `connection`.
-    pub(crate) fn new(
+    pub fn new(
         feeds: Arc<Feeds>,
-        connection: Arc<Connection>,
+        connection: Arc<dyn Budget>,
         subscribe: &Subscribe,
     ) -> Result<Self, LineError> {
         let (wanted, start) = ReaderSpec::new(feeds, connection, subscribe)?;
@@ -80,6 +85,8 @@ impl Reader {
             )?),
         };
         Ok(Self {
+            unshareable: (wanted.sharing == Sharing::Never).then(|| Box::new(subscribe.clone())),
+            failures: Failures::default(),
             wanted,
             phase,
             cluster: None,
@@ -89,7 +96,7 @@ impl Reader {
 
     /// Spares a new reader that starts at an offset the request for its topic's end, which needs a majority of the
     /// nodes. The caller has just got `end` from an up-to-date node.
-    pub(crate) fn use_known_end(&mut self, end: TopicEnd) {
+    pub fn use_known_end(&mut self, end: TopicEnd) {
         if matches!(self.phase, Phase::Unpolled(_)) {
             self.end = Some(end);
         }
@@ -97,13 +104,13 @@ impl Reader {
 
     /// Returns the id of the cluster that this reader's positions belong to. The id is available from the first
     /// `Connected` event on.
-    pub(crate) fn cluster(&self) -> Option<&str> {
+    pub fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
 
     /// Returns the topic's end as it was when the reader started, or when the topic's offsets last restarted at 1.
     /// `None` for a pattern, and for a reader that does not share its subscription with others.
-    pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
+    pub fn topic_end(&self) -> Option<&TopicEnd> {
         self.end.as_ref()
     }
 
@@ -146,6 +153,7 @@ impl Reader {
         };
         self.phase = Phase::Seated(FeedReader::new(subscribed, &self.wanted, to, end.next_offset));
         self.end = Some(end);
+        self.failures.clear();
         (from < to).then(|| SubscriptionEvent::Skipped { from: Some(from), to }.into())
     }
 
@@ -159,14 +167,36 @@ impl Reader {
                 } else {
                     self.use_own_subscription(SubscribeStart::From(1), false);
                 }
-                let (event, restart) = (
-                    SubscriptionEvent::Skipped { from: None, to: 1 },
-                    Some(Restart::Topic),
-                );
-                return Some(Event::Notice(Box::new(Notice { event, restart })));
+                return Some(Event::restart(1, Restart::Topic.to_string()));
             }
         }
         None
+    }
+
+    /// Begins again after the cluster was rewound. A topic is read from its start. A pattern gets the new history's
+    /// records, because it may cover the whole log.
+    fn restart_after_rewind(&mut self) -> Event {
+        let is_pattern = (self.unshareable.as_ref())
+            .map_or(self.wanted.sharing == Sharing::Topics, |own| own.is_pattern());
+        let (start, to) = if is_pattern {
+            (
+                SubscribeStart::Since(self.wanted.feeds.witness.rewinds().before_us),
+                0,
+            )
+        } else {
+            (SubscribeStart::From(1), 1)
+        };
+        match &self.unshareable {
+            Some(own) => {
+                let alone = UnsharedReader::new(&self.wanted, &own.as_ref().clone().start(start), false);
+                self.phase = alone.map_or(Phase::Ended, Phase::Alone);
+            }
+            None if self.wanted.sharing == Sharing::Topic => {
+                self.phase = opening_phase(&self.wanted, start, false);
+            }
+            None => self.use_own_subscription(start, false),
+        }
+        Event::restart(to, REWOUND.to_owned())
     }
 
     /// Handles an event of the reader's own subscription. Returns the event if the client must see it, or `None` if it
@@ -175,7 +205,13 @@ impl Reader {
         let Event::Notice(notice) = &event else {
             return Some(event);
         };
+        if !matches!(notice.event, SubscriptionEvent::Disconnected { .. }) {
+            self.failures.clear();
+        }
         match notice.event {
+            SubscriptionEvent::Disconnected { ref reason } if !notice.is_stale => {
+                Some(self.failures.add(reason.clone()))
+            }
             SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => Some(event),
             _ if !self.check_same_cluster() => None,
             // The node has resolved the start time to an offset, so the reader can now join the topic's shared feed.
@@ -205,7 +241,7 @@ impl Reader {
                 (start, Some(Ok(end))) => return Poll::Ready(self.open(start, end)),
                 (start, Some(Err(EndError::Unavailable(reason)))) => {
                     self.phase = opening_phase(&self.wanted, start, true);
-                    return Poll::Ready(Some(SubscriptionEvent::Disconnected { reason }.into()));
+                    return Poll::Ready(Some(self.failures.add(reason)));
                 }
                 (start, Some(Err(EndError::Refused(_)))) => self.use_own_subscription(start, false),
                 (_, None) => self.phase = Phase::Ended,
@@ -238,12 +274,24 @@ impl Stream for Reader {
     type Item = Event;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
-        while !matches!(self.phase, Phase::Ended) {
+        loop {
+            let (own, now) = (self.wanted.era, self.wanted.feeds.era());
+            if now.replacements != own.replacements {
+                self.phase = Phase::Ended;
+            } else if now != own {
+                self.wanted.era = now;
+                return Poll::Ready(Some(self.restart_after_rewind()));
+            }
+            if matches!(self.phase, Phase::Ended) {
+                return Poll::Ready(None);
+            }
             if let Some(event) = ready!(self.poll_step(context)) {
+                if let Event::Record(record) = &event {
+                    (self.wanted.feeds.witness).note_seen(self.cluster(), own.rewinds, record.log_index);
+                }
                 return Poll::Ready(Some(event));
             }
         }
-        Poll::Ready(None)
     }
 }
 
@@ -251,7 +299,7 @@ fn opening_phase(wanted: &ReaderSpec, start: SubscribeStart, is_retry: bool) -> 
     let (feeds, topic) = (wanted.feeds.clone(), wanted.name.0.clone());
     let pause =
         is_retry.then(|| LONGEST_RETRY_INTERVAL.min(RETRY_INTERVAL * wanted.connection.backoff_factor()));
-    let recreated = feeds.cluster.wait_until_recreated();
+    let recreated = feeds.await_end_of(wanted.era);
     let asking = async move {
         if let Some(pause) = pause {
             sleep(pause).await;

@@ -6,10 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use wiber_client::{Client, LineError, Subscribe, SubscribeStart};
 use wiber_protocol::{jobs::RESULTS_PREFIX, line::Keys};
 
-use crate::{
-    connections::Connection,
-    feeds::{FeedKey, Feeds},
-};
+use crate::{Era, FeedKey, Feeds, budget::Budget};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
@@ -25,7 +22,8 @@ pub(super) enum Sharing {
 #[derive(Clone)]
 pub(super) struct ReaderSpec {
     pub feeds: Arc<Feeds>,
-    pub connection: Arc<Connection>,
+    pub connection: Arc<dyn Budget>,
+    pub era: Era,
     pub sharing: Sharing,
     pub name: FeedKey,
     pub key: Option<Arc<str>>,
@@ -35,10 +33,11 @@ pub(super) struct ReaderSpec {
 impl ReaderSpec {
     pub(super) fn new(
         feeds: Arc<Feeds>,
-        connection: Arc<Connection>,
+        connection: Arc<dyn Budget>,
         subscribe: &Subscribe,
     ) -> Result<(Self, SubscribeStart), LineError> {
         let mut wanted = Self {
+            era: feeds.era(),
             feeds,
             connection,
             sharing: Sharing::Never,
@@ -47,7 +46,8 @@ impl ReaderSpec {
             lone_key: None,
         };
         let Some((pattern, keys, start)) = subscribe.shareable()? else {
-            return Ok((wanted, SubscribeStart::New));
+            // The start is unknown here, and a table can be long, so the reader must be allowed to catch up.
+            return Ok((wanted, SubscribeStart::Beginning));
         };
         wanted.name.0 = pattern.as_str().into();
         (wanted.sharing, wanted.key, wanted.name.1) = match keys.filter(|keys| !keys.is_all()) {
