@@ -54,17 +54,13 @@ pub enum RemovalError {
 pub async fn purge(client: &Client, queue: &str) -> Result<(), RemovalError> {
     client.find_queue(queue).await?.ok_or(RemovalError::NoQueue)?;
     refuse_other_readers(client, queue, Some(QUEUE_GROUP)).await?;
-    let all = TopicAction::Purge {
-        before: None,
-        key: None,
-    };
-    client.change_topic(&TopicChange::new(queue, all)).await?;
+    client.change_topic(&TopicChange::purge_with_jobs(queue)).await?;
     cancel_remaining(client, queue)
         .await
         .map_err(RemovalError::JobsLeft)
 }
 
-/// Cancels the jobs that a purge of the topic leaves. Dead jobs come last, because a running job can die meanwhile.
+/// Cancels the jobs that the purge leaves: from log format 7 on, only the dead ones. Dead jobs come last, because a running job can die meanwhile.
 async fn cancel_remaining(client: &Client, queue: &str) -> Result<(), WorkError> {
     for state in [JobStatus::Running, JobStatus::Delayed, JobStatus::Dead] {
         let left = client.find_queue(queue).await?.unwrap_or_default();

@@ -21,7 +21,8 @@ pub struct TopicChange {
     op: TopicAction,
     id: Option<String>,
     deadline: Duration,
-    only_own: bool,
+    /// A last option, which older nodes do not know.
+    flag: Option<&'static str>,
 }
 
 impl TopicChange {
@@ -33,7 +34,7 @@ impl TopicChange {
             op: op.into(),
             id: None,
             deadline: DEFAULT_PUBLISH_DEADLINE,
-            only_own: false,
+            flag: None,
         }
     }
 
@@ -49,8 +50,23 @@ impl TopicChange {
     /// queue. Nodes before 0.4.0 ignore this setting.
     #[must_use]
     pub fn only_own(mut self, only_own: bool) -> Self {
-        self.only_own = only_own && matches!(self.op, TopicAction::Cancel { .. });
+        self.flag = (only_own && matches!(self.op, TopicAction::Cancel { .. })).then_some("--own");
         self
+    }
+
+    /// Returns a purge of `queue` that, from log format 7 on, also cancels its running and delayed jobs.
+    #[must_use]
+    pub fn purge_with_jobs(queue: &str) -> Self {
+        Self {
+            flag: Some("--jobs"),
+            ..Self::new(
+                queue,
+                TopicAction::Purge {
+                    before: None,
+                    key: None,
+                },
+            )
+        }
     }
 
     /// Sets how long the client retries. The default is [`DEFAULT_PUBLISH_DEADLINE`].
@@ -171,11 +187,11 @@ impl Client {
             .write(&mut line)
             .map_err(|error| TopicError::Rejected(error.to_string()))?;
         let judge = |answer: &Answer, may_be_made| self.inner.judge_change(&answer.reply, may_be_made);
-        if change.only_own {
-            let own = [line.trim_ascii_end(), b" --own\n"].concat();
+        if let Some(flag) = change.flag {
+            let flagged = [line.trim_ascii_end(), b" ", flag.as_bytes(), b"\n"].concat();
             match self
                 .inner
-                .retry_until(&own.into(), Idempotency::Idempotent, until, judge)
+                .retry_until(&flagged.into(), Idempotency::Idempotent, until, judge)
                 .await?
             {
                 // The command is valid, so a usage error means that the node is too old for the option. Send the change

@@ -34,7 +34,10 @@ use self::{
     finish::Finish,
     jobs::AppliedAnswer,
 };
-pub use self::{jobs::fingerprint, stream_messages::MAX_WILDCARD_KEYS};
+pub use self::{
+    jobs::{HEADER_PURGE_JOBS, fingerprint},
+    stream_messages::MAX_WILDCARD_KEYS,
+};
 use crate::{
     AdvisoryKind, Applied, Command, DelayedEntry, Delivery, DueTime, Key, State, Topic,
     ids::content_hash,
@@ -116,6 +119,7 @@ impl State {
         self.sync_job_cards();
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let is_revoked = self.is_revoked(&atomic[0], &mut last_sender);
+            self.cancel_if_purged(&atomic[0]);
             let finish = Finish::from_batch(atomic).filter(|_| !is_revoked);
             let is_single =
                 finish.is_none() && (atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic));

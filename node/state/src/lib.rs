@@ -66,7 +66,7 @@ use wiber_protocol::{
 };
 
 pub use ages::{RetentionStep, RetentionSteps};
-pub use apply::{MAX_WILDCARD_KEYS, fingerprint};
+pub use apply::{HEADER_PURGE_JOBS, MAX_WILDCARD_KEYS, fingerprint};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;

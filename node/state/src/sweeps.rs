@@ -94,6 +94,17 @@ pub(super) enum SweepTask {
     Schedules,
     /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
+    /// Cancels the running and delayed jobs of a purged queue.
+    Cancellation(EarlierJobs),
+}
+
+/// The jobs from before a purge that may still be open: a range of offsets, and a range of the delayed jobs' numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EarlierJobs {
+    pub next_offset: u64,
+    pub end_offset: u64,
+    pub next_delayed: u64,
+    pub end_delayed: u64,
 }
 
 impl Sweeps {
@@ -109,6 +120,10 @@ impl Sweeps {
     pub(super) fn has_unfinished(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
         self.queue.iter().any(is_meant)
+    }
+
+    pub(super) fn tasks_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a SweepTask> {
+        (self.queue.iter()).filter_map(move |sweep| (*sweep.topic == *topic).then_some(&sweep.task))
     }
 
     /// Returns whether `topic` is being deleted. The topic refuses new records meanwhile, because they would be deleted

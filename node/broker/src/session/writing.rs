@@ -19,7 +19,7 @@ use wiber_protocol::{
     topic_op::TopicAction,
     work_op::{Receipt, Verdict, WorkAction},
 };
-use wiber_state::Key;
+use wiber_state::{HEADER_PURGE_JOBS, Key};
 use wiber_telemetry::audit::{Entry, Outcome};
 
 pub(super) use self::steps::step_record;
@@ -245,8 +245,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a change of a topic. For a cancellation, see [`Self::cancel`].
-    pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
+    /// Adds a change of a topic. With `purges_jobs`, a purge also cancels the running and delayed jobs of a queue. For a cancellation, see [`Self::cancel`].
+    pub async fn change_topic(
+        &mut self,
+        change: &TopicCommand<'_>,
+        purges_jobs: bool,
+    ) -> Result<(), WriteError> {
         let used = match &change.op {
             TopicAction::Cancel { id } => {
                 let request = self.prepare_cancel(change, id, false).await;
@@ -259,7 +263,10 @@ impl Writer {
         let is_routine = allowed.is_ok() && self.session.is_declared(change.topic, &change.op).await;
         let entry = self.session.audit_topic_change(change.topic, &change.op);
         self.audit_next(entry, allowed.map_err(Into::into), is_routine)?;
-        self.add_change(change.topic, change.id, change.op.clone());
+        self.add(change.topic, |stamper, moment, topic| Record {
+            headers: Vec::from_iter(purges_jobs.then(|| (HEADER_PURGE_JOBS.to_owned(), String::new()))),
+            ..stamper.topic_op(moment, topic, change.id, change.op.clone())
+        });
         Ok(())
     }
 
@@ -402,12 +409,6 @@ impl Writer {
         let receipt = receipts.parse(text).ok_or(WriteError::ForeignReceipt)?;
         self.group = Some((key.clone(), receipts));
         Ok((key, receipt))
-    }
-
-    fn add_change(&mut self, topic: &str, id: Option<&str>, op: TopicAction) {
-        self.add(topic, |stamper, moment, topic| {
-            stamper.topic_op(moment, topic, id, op)
-        });
     }
 
     /// Adds the record of a message. `with_next` puts it into one atomic batch with the following record. If the

@@ -14,6 +14,7 @@
 //! | `jobs/children.rs` | waiting for child jobs, and what the end of a parent does to its children |
 //! | `jobs/retries.rs` | what the retry of a parent does to its children |
 //! | `jobs/steering.rs` | retrying and cancelling |
+//! | `jobs/purging.rs` | the running and delayed jobs of a purged queue |
 //! | `jobs/restore.rs` | restoring results, errors and lists of child jobs from a backup |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
@@ -24,6 +25,7 @@ mod enqueue;
 mod figures;
 mod names;
 mod notes;
+mod purging;
 mod restore;
 mod retries;
 mod steering;
@@ -38,13 +40,20 @@ use wiber_protocol::{
 };
 
 pub(super) use self::notes::AppliedAnswer;
-pub use self::steps::fingerprint;
+pub use self::{purging::HEADER_PURGE_JOBS, steps::fingerprint};
 use crate::{
     State,
     consumers::{CardReport, JobEvent, Key},
-    jobs::{Card, JobEnd, Register, Slot, StoredAttempt, VersionSighting, WakeupHash, hash_in_register},
+    jobs::{
+        Cancellation, Card, JobEnd, Register, Slot, StoredAttempt, VersionSighting, WakeupHash,
+        hash_in_register,
+    },
     mutant::{self, Mutant},
 };
+
+/// From this log format on, a purge leaves no successors, a replacement keeps its place among the jobs of its key, and a
+/// cancelled job keeps its card while its handler runs.
+const MENDED_FORMAT: u32 = 7;
 
 impl State {
     /// Brings the jobs' stored state up to date with the changes that the consumer groups have reported. Call this
@@ -139,7 +148,10 @@ impl State {
                     self.record_attempt_end(number, &card, run, false);
                 }
             }
-            JobEvent::Doomed => _ = self.record_job_end(number, slot, JobState::Cancelled, |_| {}),
+            JobEvent::Doomed => {
+                self.record_job_end(number, slot, JobState::Cancelled, |_| {});
+                self.keep_while_running(number, slot);
+            }
             JobEvent::Dead { letter } => {
                 let mut run = None;
                 let card = self.record_job_end(number, slot, JobState::Dead, |card| {
@@ -162,6 +174,17 @@ impl State {
                 }
             }
             JobEvent::Unparked => self.review_job(number, slot),
+        }
+    }
+
+    /// Keeps the stored state of a cancelled job until its attempt ends, so that an operator can find and kill its handler.
+    fn keep_while_running(&mut self, number: u64, slot: Slot) {
+        if self.format.at_least(MENDED_FORMAT) {
+            self.jobs.cards.edit(number, slot, |card| {
+                if let Some(end) = &mut card.end {
+                    end.cancellation = Cancellation::Running(end.cancellation.kills());
+                }
+            });
         }
     }
 
@@ -270,6 +293,9 @@ impl State {
         let card = self.record_job_end(number, slot, state, |card| {
             (run, is_new) = (card.end_attempt(outcome, date_ms), card.state() != Some(state));
             card.claim = None;
+            if let Some(end) = &mut card.end {
+                end.cancellation.end_running();
+            }
         });
         self.record_attempt_end(number, &card, run, is_new && state == JobState::Done);
         if is_new && slot.offset().is_none() {

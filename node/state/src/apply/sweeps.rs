@@ -116,6 +116,7 @@ impl State {
             | SweepTask::Redriven(..)
             | SweepTask::Ended(..)
             | SweepTask::Unwanted(..)
+            | SweepTask::Cancellation(_)
             | SweepTask::Schedules => Some(0),
             SweepTask::Deletion => Some(self.record_count(name)),
         }
@@ -183,6 +184,7 @@ impl State {
                     .tasks
                     .remove_some(name, Some(self.topics.log_start_offset(name)), work)
             }
+            SweepTask::Cancellation(jobs) => self.cancel_earlier_jobs(name, jobs, work),
             SweepTask::Deletion => {
                 let is_complete = self.delayed.remove_some(name, work)
                     && self.schedules.remove_some(name, work)

@@ -56,10 +56,13 @@ impl State {
             return PublishOutcome::NotDelayed;
         }
         let before = self.record_count(name);
-        let unfinished = match self.try_change(log_index, name, op) {
+        let mut unfinished = match self.try_change(log_index, name, op) {
             Ok(unfinished) => unfinished,
             Err(refusal) => return refusal,
         };
+        if let Some(jobs) = self.jobs_to_purge(record) {
+            unfinished = unfinished.or(self.start_task(name, SweepTask::Cancellation(jobs)));
+        }
         let removed = before - self.record_count(name);
         self.ids.remember(
             record,

@@ -93,13 +93,33 @@ pub(crate) enum Cancellation {
     ReplacedBy(String),
     /// The worker must kill the handler's process. Stored only from log format 6 on.
     Kill,
+    /// The handler has not stopped yet. The value says whether the worker must kill it. Stored only from log format 7 on.
+    Running(bool),
 }
 
 impl Cancellation {
+    pub(crate) fn kills(&self) -> bool {
+        matches!(self, Self::Kill | Self::Running(true))
+    }
+
+    pub(crate) fn request_kill(&mut self) {
+        match self {
+            Self::Plain => *self = Self::Kill,
+            Self::Running(kills) => *kills = true,
+            Self::ReplacedBy(_) | Self::Kill => {}
+        }
+    }
+
+    pub(crate) fn end_running(&mut self) {
+        if let Self::Running(kills) = *self {
+            *self = if kills { Self::Kill } else { Self::Plain };
+        }
+    }
+
     pub(crate) fn replacing_job_id(&self) -> Option<&str> {
         match self {
             Self::ReplacedBy(id) => Some(id),
-            Self::Plain | Self::Kill => None,
+            Self::Plain | Self::Kill | Self::Running(_) => None,
         }
     }
 }
@@ -152,7 +172,7 @@ wire! { Compact:
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
     struct StoredAttempt { attempt, worker, version, host, start_ms, end, error }
     struct JobEnd { state, clock_ms, date_ms, result, key, cancellation, crash }
-    enum Cancellation { 0 => Plain, 1 => ReplacedBy(id), 2 => Kill }
+    enum Cancellation { 0 => Plain, 1 => ReplacedBy(id), 2 => Kill, 3 => Running(kills) }
     struct CrashMark { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom, 4 => EmptyNote(offset) }
     struct UniqueClaim { name, series_ms, deadline_ms, held }
@@ -232,10 +252,12 @@ impl Card {
     ///
     /// - The job is dead, and an operator might want to inspect it.
     /// - The job is a child, and its parent still needs it.
-    /// - The job is cancelled but still runs, so it must keep its unique name.
+    /// - The job is cancelled but still runs, so it must keep its unique name, and can be killed.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
-        let is_needed = self.claim.is_some() || self.parent.is_some_and(|link| link.is_kept);
+        let is_needed = self.claim.is_some()
+            || self.is_cancelled_but_running()
+            || self.parent.is_some_and(|link| link.is_kept);
         (end.state != JobState::Dead && !is_needed).then_some(end.clock_ms)
     }
 
@@ -261,6 +283,10 @@ impl Card {
             .iter()
             .filter(|step| step.state() != StepState::Early)
             .count()
+    }
+
+    pub(crate) fn is_cancelled_but_running(&self) -> bool {
+        (self.end.as_ref()).is_some_and(|end| matches!(end.cancellation, Cancellation::Running(_)))
     }
 
     pub(crate) fn is_held(&self) -> bool {

@@ -223,6 +223,14 @@ impl Cards {
             .map(|(_, slot)| *slot)
     }
 
+    /// Returns the unique names of all queues that two stored jobs have, each with the later job's position.
+    pub(crate) fn shared_unique_names(&self) -> impl Iterator<Item = ((u64, u64), Slot)> {
+        let pairs = self.indexes.names.iter().zip(self.indexes.names.iter().skip(1));
+        pairs.filter_map(|(first, second)| {
+            (first.0 == second.0 && second.1.offset().is_some()).then_some(*second)
+        })
+    }
+
     /// Returns the offset of the first done job whose key has the hash `key`. Only offsets below `before` count.
     pub(crate) fn first_done_with_key(&self, key: u64, before: u64) -> Option<u64> {
         self.indexes

@@ -147,7 +147,7 @@ impl Jobs {
             end.clock_ms = shift.shift_time(end.clock_ms);
             // Drop the request to kill the handler. A restored job has no running handler to kill. Also, the receiving
             // cluster might still use log format 5, which cannot store the request.
-            if end.cancellation == Cancellation::Kill {
+            if matches!(end.cancellation, Cancellation::Kill | Cancellation::Running(_)) {
                 end.cancellation = Cancellation::Plain;
             }
             if let Some(crash) = &mut end.crash {

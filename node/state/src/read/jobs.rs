@@ -25,7 +25,7 @@ use crate::{
     State,
     consumers::Key,
     delayed::DueTime,
-    jobs::{Cancellation, Card, Register, Slot, StoredResult},
+    jobs::{Card, Register, Slot, StoredResult},
     table::Row,
     topic::Topic,
 };
@@ -420,7 +420,7 @@ impl State {
             note_bytes += size(&format!("{RESULTS_PREFIX}{}", register.queue), offset);
         }
         (details.id, details.successor) = (card.id, end.cancellation.replacing_job_id().map(str::to_owned));
-        details.kill_requested = end.cancellation == Cancellation::Kill;
+        details.kill_requested = end.cancellation.kills();
         JobView {
             details,
             data,

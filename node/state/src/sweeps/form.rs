@@ -13,6 +13,7 @@
 //!          jobs                group bytes · offset · end
 //!          redriven            consumer · keys · next · before
 //!          ended               offset · consumer option
+//!          cancellation        next offset · end offset · next delayed · end delayed
 //!          deletion, schedules
 //! ```
 
@@ -22,7 +23,7 @@ use wiber_protocol::{
     put, wire,
 };
 
-use super::{Sweep, SweepTask, Sweeps};
+use super::{EarlierJobs, Sweep, SweepTask, Sweeps};
 use crate::topic::{Keys, Purge};
 
 const PENDING_TAG: u8 = 3;
@@ -32,6 +33,12 @@ const SCHEDULES_TAG: u8 = 6;
 const JOBS_TAG: u8 = 7;
 const ENDED_TAG: u8 = 8;
 const REDRIVEN_TAG: u8 = 9;
+/// From log format 7 on.
+const CANCELLATION_TAG: u8 = 10;
+
+wire! { Compact:
+    struct EarlierJobs { next_offset, end_offset, next_delayed, end_delayed }
+}
 
 wire! { Compact:
     struct Sweep { topic, log_index, uncounted, task }
@@ -71,6 +78,7 @@ impl Wire for SweepTask {
             Self::Redriven(key, purge) => put!(out, REDRIVEN_TAG, *key, purge.keys, purge.next, purge.before),
             Self::Deletion => put!(out, DELETION_TAG),
             Self::Unwanted(offset, again) => put!(out, UNWANTED_TAG, *offset, *again),
+            Self::Cancellation(jobs) => put!(out, CANCELLATION_TAG, *jobs),
             Self::Schedules => put!(out, SCHEDULES_TAG),
         }
     }
@@ -91,6 +99,7 @@ impl Wire for SweepTask {
             ),
             DELETION_TAG => Self::Deletion,
             UNWANTED_TAG => Self::Unwanted(reader.get(what)?, reader.get(what)?),
+            CANCELLATION_TAG => Self::Cancellation(reader.get(what)?),
             SCHEDULES_TAG => Self::Schedules,
             tag => {
                 let purge = Purge {

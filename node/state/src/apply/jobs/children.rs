@@ -236,6 +236,9 @@ impl State {
         key: &Key,
         changes: &GroupChanges,
     ) -> Option<PublishOutcome> {
+        if let Some(refusal) = self.unordering_refusal(key, changes) {
+            return Some(refusal);
+        }
         let is_checked = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::OrderTrapsChildren);
         let gets_order = changes.order == Some(Order::Key) && !self.consumers.get(key)?.definition.by_key();
         let number = self

@@ -14,6 +14,7 @@ use wiber_protocol::{
     work_op::WorkOutcome,
 };
 
+use super::MENDED_FORMAT;
 use crate::{
     State,
     apply::admission::{NeededCapacity, SendingJob},
@@ -57,7 +58,7 @@ impl State {
         if terms.priority != 0 && group.definition.by_key() {
             return Some(PublishOutcome::Job(JobOutcome::PriorityInOrder));
         }
-        let rivals = self.unique_name_verdict(number, terms.unique.as_ref()?, claims.author);
+        let rivals = self.unique_name_verdict(number, record, terms.unique.as_ref()?, claims.author);
         if let Some(serial) = rivals.kept {
             return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
         }
@@ -120,6 +121,7 @@ impl State {
     fn unique_name_verdict(
         &self,
         number: u64,
+        record: &Record,
         unique: &Unique,
         author: Option<SendingJob<'_>>,
     ) -> UniqueVerdict {
@@ -148,18 +150,39 @@ impl State {
                 ..UniqueVerdict::default()
             };
         }
+        // A successor stays replaceable, so that a name has at most two jobs.
+        let has_successor = all.len() > 1 && self.format.at_least(MENDED_FORMAT);
         let replaced = all.pop_if(|(_, card)| {
             let is_overdue = card
                 .claim
                 .and_then(|claim| claim.deadline_ms)
-                .is_some_and(|ms| ms <= self.clock_ms);
+                .is_some_and(|ms| ms <= self.clock_ms && !has_successor);
             card.is_held() || (card.runs.is_empty() && card.end.is_none() && !is_overdue)
         });
         UniqueVerdict {
             kept: None,
             replaced,
-            holds: !all.is_empty() && !mutant::is_broken(Mutant::SuccessorNotHeld),
+            holds: !all
+                .iter()
+                .all(|(slot, card)| self.waits_for_key_of(number, record, *slot, card))
+                && !mutant::is_broken(Mutant::SuccessorNotHeld),
         }
+    }
+
+    /// Returns whether the order by key makes `record` wait for the job in `slot`. It then need not be held, and keeps its
+    /// place before the later jobs of the key.
+    fn waits_for_key_of(&self, number: u64, record: &Record, slot: Slot, card: &Card) -> bool {
+        let (extras, group) = (record.extras(), self.consumers.get(&self.queue_group_key(number)));
+        // A running job keeps its key locked even if its record is deleted.
+        let key_of_job = || {
+            let (offset, register) = (slot.offset()?, self.jobs.register(number));
+            (self.key_of_job(register, offset, || card.letter)).or_else(|| group?.key_locked_by(offset))
+        };
+        self.format.at_least(MENDED_FORMAT)
+            && group.is_some_and(|group| group.definition.by_key())
+            && extras.delay.is_none()
+            && extras.key.is_some()
+            && extras.key.as_deref() == key_of_job()
     }
 
     /// Stores a job that has passed admission. Checks for duplicates again, because admission could not see the earlier
@@ -193,7 +216,7 @@ impl State {
             kept,
             replaced,
             holds,
-        } = self.unique_name_verdict(number, unique, author);
+        } = self.unique_name_verdict(number, record, unique, author);
         if let Some(serial) = kept {
             self.ids.remember(
                 &self.dedup_form(record),

@@ -4,16 +4,21 @@
 //! exception.)
 //!
 //! The successor is *held*: it is stored as a delayed message without a due time, so the delivery code needs no special
-//! case. It gets a due time once the first job has ended and no worker runs it any more.
+//! case. It gets a due time once the first job has ended and no worker runs it any more. With order by key, a successor of
+//! the same key is stored at once instead, and waits for the key.
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     job::FLOWS_FORMAT,
     jobs::{JobState, QUEUE_GROUP},
+    rpc::PublishOutcome,
+    work::{GroupChanges, Order},
+    work_op::WorkOutcome,
 };
 
+use super::MENDED_FORMAT;
 use crate::{
-    State,
+    Key, State,
     delayed::DueTime,
     jobs::{Card, Slot},
     mutant::{self, Mutant},
@@ -117,6 +122,27 @@ impl State {
                 claim.held = held;
             }
         });
+    }
+
+    /// Refuses to turn the order by key off while only that order keeps two jobs of one unique name apart.
+    pub(in crate::apply) fn unordering_refusal(
+        &self,
+        key: &Key,
+        changes: &GroupChanges,
+    ) -> Option<PublishOutcome> {
+        let loses_order = changes.order.is_some_and(|order| order != Order::Key)
+            && self.consumers.get(key)?.definition.by_key();
+        let number = (self.jobs.register_number(&key.topic))
+            .filter(|_| loses_order && key.is_queue() && self.format.at_least(MENDED_FORMAT))?;
+        let is_own = |(name, slot)| {
+            self.jobs
+                .cards
+                .get(number, slot)
+                .and_then(|card| card.claimed_name())
+                == Some(name)
+        };
+        (self.jobs.cards.shared_unique_names().any(is_own))
+            .then_some(PublishOutcome::Work(WorkOutcome::UniqueJobsRun))
     }
 
     /// Returns whether `op` is a seek on a queue while a running job holds a unique name. A seek discards all

@@ -19,7 +19,7 @@ use crate::{
     State,
     consumers::{Consumer, Key},
     delayed::DueTime,
-    jobs::{Cancellation, Slot},
+    jobs::Slot,
     mutant::{self, Mutant},
 };
 
@@ -95,10 +95,9 @@ impl State {
             self.jobs.cards.edit(number, slot, |card| {
                 if let Some(end) = &mut card.end
                     && end.state == JobState::Cancelled
-                    && end.cancellation == Cancellation::Plain
                     && !mutant::is_broken(Mutant::KillForgotten)
                 {
-                    end.cancellation = Cancellation::Kill;
+                    end.cancellation.request_kill();
                 }
             });
         }

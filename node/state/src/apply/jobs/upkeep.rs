@@ -394,6 +394,13 @@ impl State {
             self.remove_ended(&dead_topic, card.letter);
         }
         let is_erased = visit == VisitReason::Erasure && card.state() != Some(JobState::Done);
+        // An erasure does not wait for a handler to stop.
+        if is_erased
+            && !self.has_data(number, slot, &card)
+            && let Some(end) = &mut card.end
+        {
+            end.cancellation.end_running();
+        }
         let is_over = card
             .expiry_ms()
             .is_some_and(|ms| is_erased || ms <= self.clock_ms);
@@ -414,7 +421,11 @@ impl State {
         let status = self.job_status_and_listing(number, slot, Some(card), self.clock_ms);
         match status.map(|(status, open)| (status.state().filter(|_| status.has_ended()), open.is_some())) {
             Some((None, _)) if card.end.is_some() => self.reopen_job(number, slot),
-            Some((Some(state), false)) if card.state() != Some(state) || card.claimed_name().is_some() => {
+            Some((Some(state), false))
+                if card.state() != Some(state)
+                    || card.claimed_name().is_some()
+                    || card.is_cancelled_but_running() =>
+            {
                 self.end_job(number, slot, state);
             }
             _ => {}

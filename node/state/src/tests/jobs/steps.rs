@@ -1,5 +1,6 @@
 //! Tests steps, signals and children.
 
+mod mends;
 mod names_and_keys;
 mod random;
 mod restored;

@@ -367,7 +367,11 @@ impl Program {
     /// Applies `op` to the topic. Returns true if the change was confirmed, and false if its outcome is unknown or the
     /// cluster was unavailable. Any other error fails the simulation.
     pub(super) async fn change_queue_topic(&self, topic: &str, op: TopicAction) -> bool {
-        let changed = self.client.change_topic(&TopicChange::new(topic, op)).await;
+        self.send_topic_change(&TopicChange::new(topic, op)).await
+    }
+
+    pub(super) async fn send_topic_change(&self, change: &TopicChange) -> bool {
+        let changed = self.client.change_topic(change).await;
         if let Err(error) = &changed
             && !matches!(error, TopicError::Unknown(_) | TopicError::Unavailable(_))
         {

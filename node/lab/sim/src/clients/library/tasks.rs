@@ -263,7 +263,12 @@ impl Program {
                     }
                     answered => _ = self.tolerate_task_error(answered),
                 },
-                45..55 => self.watch(job, RequestKind::End),
+                45..53 => self.watch(job, RequestKind::End),
+                53..55 => {
+                    _ = self
+                        .send_topic_change(&wiber_client::TopicChange::purge_with_jobs(TASKS))
+                        .await
+                }
                 55 => {
                     _ = self
                         .change_queue_topic(

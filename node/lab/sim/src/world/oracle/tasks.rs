@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wiber_protocol::{
     config::Retention,
     group_op::{GroupAction, GroupOp},
-    job::{JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
+    job::{FLOWS_FORMAT, JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
     job_op::{HEADER_KILL, JobOp, JobOutcome, Unique, serial_at},
     jobs::{JobState, QUEUE_GROUP},
     record::Record,
@@ -23,7 +23,7 @@ use wiber_protocol::{
     upkeep::Upkeep,
     work_op::{Verdict, WorkOutcome},
 };
-use wiber_state::{Change, Key, State};
+use wiber_state::{Change, HEADER_PURGE_JOBS, Key, State};
 
 pub(crate) use self::answers::{RequestKind, SeenAttempt};
 use crate::{count::Count, topic_names::TASKS, world::World};
@@ -60,8 +60,12 @@ struct Job {
     has_started: bool,
     /// Whether a purge has affected the job before it ended.
     is_purged: bool,
+    /// The log index of an unfinished purge that must cancel the job, even if it runs or is delayed.
+    called_off_at: Option<u64>,
     /// Whether the job was stored before log format 5, so that its details may be incomplete.
     is_older: bool,
+    /// Whether its details can be deleted while it still runs: by an erasure, or by a limit before log format 7.
+    may_lose_card_early: bool,
     /// From this log index on, the cluster may delete the details of the ended job.
     kept_until: Option<u64>,
     /// The index of the log entry that deleted the job's queue.
@@ -79,6 +83,24 @@ impl Job {
 
     fn stored_index(&self) -> u64 {
         self.ends.keys().next().copied().unwrap_or(0)
+    }
+
+    /// Checks that a purge has cancelled the job by the time it is finished. The purge is free to choose the entry.
+    fn follow_purge(&mut self, state: &State, index: u64, waits: bool, runs: bool) -> Result<(), String> {
+        let Some(purge) = self.called_off_at else {
+            return Ok(());
+        };
+        let view = self.serial.and_then(|serial| state.job_at(TASKS, serial, 0));
+        if runs && self.end().is_none() && view.is_none_or(|view| view.details.state == JobStatus::Cancelled)
+        {
+            self.ends.insert(index, Some(JobStatus::Cancelled));
+        }
+        if self.end().is_some() || !waits && !runs {
+            self.called_off_at = None;
+        } else if state.finished_sweep_count(TASKS, purge).is_some() {
+            return Err(format!("this job outlives a purge: {self:?}"));
+        }
+        Ok(())
     }
 }
 
@@ -151,6 +173,7 @@ impl Tasks {
                 Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
                 _ => false,
             };
+            job.may_lose_card_early |= matches!(change, Change::Upkeep(Upkeep::Erase));
             // The cluster may forget an ended job from before log format 5, because all that remains of it is its entry
             // in the results topic. That entry is missing if the job had no result, or if retention has deleted it.
             let is_unrecorded = job.is_older
@@ -181,8 +204,11 @@ impl Tasks {
                 }
             }
             PublishOutcome::Published { offset, .. } if extras.releases.is_some() => {
-                self.find(|job| job.id == record.id && job.offset.is_none())
-                    .offset = Some(offset);
+                let job = self.find(|job| job.id == record.id && job.offset.is_none());
+                job.offset = Some(offset);
+                if job.called_off_at.is_some() {
+                    world.fail(format!("this job outlives a purge, and becomes due: {job:?}"));
+                }
             }
             PublishOutcome::Published { offset, .. } => {
                 let job = self.store(world, record, state);
@@ -220,12 +246,23 @@ impl Tasks {
                 job.answers.entry(receipt.delivery).or_insert(index);
                 if *verdict == Verdict::Ack {
                     job.ends.insert(index, Some(JobStatus::Done));
+                    if job.called_off_at.is_some() {
+                        world.fail(format!("this job outlives a purge, and is done: {job:?}"));
+                    }
                 }
                 let is_older = job.is_older;
                 self.figures.count_answer(receipt, verdict, is_older, state);
             }
             PublishOutcome::TopicChanged { .. } if self.changes.insert(record.id.clone()) => {
                 self.remove(extras.topic_op == Some(TopicAction::Delete));
+                if state.log_format() > FLOWS_FORMAT
+                    && record.headers.iter().any(|(name, _)| name == HEADER_PURGE_JOBS)
+                {
+                    for job in self.jobs.iter_mut().filter(|job| job.end().is_none()) {
+                        (job.is_purged, job.called_off_at) = (true, Some(index));
+                        job.kept_until.get_or_insert(index);
+                    }
+                }
             }
             _ => {}
         }
@@ -243,6 +280,7 @@ impl Tasks {
             unique: record.extras().terms().and_then(|terms| terms.unique.clone()),
             ends: [(self.index, None)].into(),
             is_older: state.log_format() < JOBS_FORMAT,
+            may_lose_card_early: state.log_format() <= FLOWS_FORMAT,
             ..Job::default()
         })
     }
@@ -315,6 +353,7 @@ impl Tasks {
                 };
                 job.serial = state.job(TASKS, &named, 0).and_then(|view| view.details.serial);
             }
+            job.follow_purge(state, self.index, waits, is_pending)?;
             if waits && job.end().is_some() {
                 return Err(format!("this job has ended, and still waits: {job:?}"));
             } else if waits || is_pending {

@@ -28,7 +28,7 @@ impl QueueFixture {
         ))
     }
 
-    fn set_order(&mut self, order: Order) -> PublishOutcome {
+    pub(super) fn set_order(&mut self, order: Order) -> PublishOutcome {
         self.configure_group(|changes| changes.order = Some(order))
     }
 
