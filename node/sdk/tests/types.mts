@@ -3,7 +3,7 @@
  * never run.
  */
 
-import { type Job, type JobHandle, type Json, Queue, type Task, Worker, type WorkerOptions } from "wiber";
+import { type Job, type JobHandle, type Json, Queue, type Task, WiberError, Worker, type WorkerOptions } from "wiber";
 import { z } from "zod";
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -84,3 +84,4 @@ queue.task("steps", async (_, job) => {
 type ReleasedState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
 typeOf(await queue.job(1).state()).is<ReleasedState | undefined>(true);
 typeOf(await queue.counts()).is<Record<ReleasedState, number>>(true);
+typeOf(new WiberError().enqueued).is<JobHandle[] | undefined>(true);

@@ -11,6 +11,7 @@
  */
 
 import type { Access } from "./access.js";
+import type { Asker, AskOptions } from "./asker.js";
 import { performance } from "./builtins.js";
 import { refuseWhileCapturing } from "./capture.js";
 import { type Answer, Connection, NodeFailed } from "./connection.js";
@@ -33,8 +34,6 @@ const QUEUE_RECHECK_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
 
-export type Request = [commands: Commands, count: number];
-
 export const NO_OLDER_FORM = () => undefined;
 
 export function needsUpgrade(what: string): Refused {
@@ -56,42 +55,7 @@ interface Attempts {
   reasons?: Set<string>;
 }
 
-export interface AskOptions {
-  /** The number of final lines. */
-  count?: number;
-  /**
-   * Whether the commands change state. If so, a failed request throws `OutcomeUnknown` when one of its attempts got
-   * no answer, because that attempt could still take effect.
-   *
-   * An error with a code listed in `final` is thrown unchanged, because it proves that no attempt took effect.
-   */
-  changes?: boolean;
-  final?: string[];
-  /** The declarations of the queues that the commands need. */
-  needs?: (string | undefined)[];
-  /** Whether the commands add jobs to the queues in `needs`. If so, a queue that has been deleted is declared again. */
-  stores?: boolean;
-  /**
-   * Marks the commands as reads. After an unanswered change, the client tells the cluster to refuse that
-   * connection's commands. An unanswered read is harmless, so this is skipped.
-   */
-  reads?: boolean;
-  /** If a node fails with an error that contains this text, the request throws `Unavailable` instead of retrying. */
-  failsAt?: string;
-  /**
-   * Builds the equivalent request for a cluster before log format 5. If it returns `undefined`, the request fails
-   * on such a cluster.
-   */
-  older?: () => Request | undefined;
-  /** If set, the commands are sent only to the cluster with this id. The request fails if that cluster was replaced. */
-  cluster?: string;
-  /** Once this latch is set, a failed attempt is not retried, and its `NodeFailed` is thrown. */
-  until?: Latch;
-}
-
-export type Asker = Pick<Cluster, "ask" | "hasRecords">;
-
-export class Cluster {
+export class Cluster implements Asker {
   id = "";
   /**
    * Identifies the user and the cluster: the user name and the configured addresses. A job's step can enqueue jobs

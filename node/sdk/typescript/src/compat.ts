@@ -4,14 +4,15 @@
  * namespace for schedules.
  */
 
+import type { Asker, Request } from "./asker.js";
 import { performance } from "./builtins.js";
-import { type Asker, type Cluster, needsUpgrade, type Request } from "./cluster.js";
+import { type Cluster, needsUpgrade } from "./cluster.js";
 import { codeOf, Denied, Unavailable } from "./errors.js";
 import { escaped, GROUP, line, newId } from "./line.js";
 import { log } from "./log.js";
-import { type Encoded, type Fields, joined, Message, RESULT_TTL, typeOf } from "./message.js";
-import type { ListedJob } from "./queue.js";
-import { describeState, type JobFields, type JobRef, type JobState } from "./records.js";
+import { type Encoded, type Fields, Message, RESULT_TTL, typeOf } from "./message.js";
+import { describeState, type JobFields, type JobRef, type JobState, type ListedJob } from "./records.js";
+import { published } from "./store.js";
 import { Latch, Semaphore } from "./time.js";
 import { timedOut } from "./waits.js";
 
@@ -22,16 +23,6 @@ const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
  * delay the client's other requests.
  */
 const pollSemaphores = new WeakMap<Cluster, Semaphore>();
-
-/**
- * Builds a request from the command `first`, followed by one `PUBLISH` per message. Returns `undefined` if a job
- * has options that need log format 5.
- */
-export function published(first: string, messages: Message[], ids: string[] = []): Request | undefined {
-  if (messages.some((of) => of.terms !== "")) return undefined;
-  const parts = messages.map((of, at) => of.encode(ids[at] ?? of.id, true));
-  return [joined(first, parts), messages.length + (first ? 1 : 0)];
-}
 
 /**
  * Ends a job, and stores its result as an extra message in the same commit. If the result cannot be stored, the job

@@ -1,16 +1,16 @@
 /** Reports the last failure of a job: to the log, to Sentry, and to the program's hooks. */
 
-import type { Asker } from "./cluster.js";
+import type { Asker } from "./asker.js";
 import { inFreshContext, reportToSentry } from "./context.js";
 import { asError, described } from "./describe.js";
 import { codeOf, JobCrashed } from "./errors.js";
 import { Job, titleOf } from "./job.js";
-import type { WorkerContext } from "./lease.js";
 import { line } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
 import { installedMiddleware } from "./middleware.js";
 import { after, Latch } from "./time.js";
+import type { WorkerContext } from "./worker-context.js";
 
 /**
  * The time limit for a dead job's `onDead` hooks. It is well below the 60 s after which the cluster asks another

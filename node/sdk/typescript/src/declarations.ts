@@ -1,12 +1,17 @@
 /** Declares each queue once in each cluster, and again after its deletion. */
 
+import type { Asker } from "./asker.js";
 import { performance } from "./builtins.js";
-import type { Asker, Cluster } from "./cluster.js";
 import { NodeFailed } from "./connection.js";
 import { Denied } from "./errors.js";
 import { line } from "./line.js";
 import { log } from "./log.js";
 import type { Latch } from "./time.js";
+
+/** The cluster that receives the declarations. */
+interface Target extends Asker {
+  until(until: Latch | undefined): Asker;
+}
 
 interface Declared {
   /** The declaration or the check that is under way. All requests that need the queue share it. */
@@ -26,10 +31,10 @@ function queueOf(declaration: string): string | undefined {
 }
 
 export class Declarations {
-  readonly #cluster: Cluster;
+  readonly #cluster: Target;
   readonly #known = new Map<string, Declared>();
 
-  constructor(cluster: Cluster) {
+  constructor(cluster: Target) {
     this.#cluster = cluster;
   }
 

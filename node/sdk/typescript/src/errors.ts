@@ -2,7 +2,9 @@
 
 import { inspect } from "./builtins.js";
 import { shareClasses } from "./copies.js";
-import type { JobHandle } from "./handle.js";
+import type { JobTypes } from "./job-types.js";
+
+type JobHandle = JobTypes["handle"];
 
 class Named extends Error {
   override name = this.constructor.name;

@@ -3,8 +3,8 @@
  * such as a handler that does not stop.
  */
 
+import type { Asker } from "./asker.js";
 import type { Part } from "./batch.js";
-import type { Asker } from "./cluster.js";
 import { line } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";

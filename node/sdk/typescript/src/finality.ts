@@ -5,7 +5,6 @@
 
 import { types } from "./builtins.js";
 import { shared } from "./copies.js";
-import { current } from "./current.js";
 import { Defer, Reject, Retry, TooLarge } from "./errors.js";
 import { log } from "./log.js";
 
@@ -23,11 +22,17 @@ const invalid = shared("invalid messages", new WeakSet<object>());
  */
 export const retryableDataErrors = shared("errors of versions", new WeakSet<object>());
 
+let invalidListener: (() => void) | undefined;
+
+/** Sets the one function that `asInvalid` calls, in the async context of the code that caused the error. */
+export function setInvalidListener(listener: () => void): void {
+  invalidListener = listener;
+}
+
 /** Marks `error` as caused by an invalid message or step value, and returns it. The error's class does not change. */
 export function asInvalid(error: unknown): unknown {
   if (types.isNativeError(error)) invalid.add(error);
-  const scope = current.getStore();
-  if (scope) scope.isRefused = true;
+  invalidListener?.();
   return error;
 }
 

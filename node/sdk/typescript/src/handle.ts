@@ -26,6 +26,12 @@ import {
 import type { Stored } from "./store.js";
 import { Waits } from "./waits.js";
 
+declare module "./job-types.js" {
+  interface JobTypes {
+    handle: JobHandle;
+  }
+}
+
 const MAX_SIGNAL_BYTES = 256 << 10;
 
 export interface WaitOptions {

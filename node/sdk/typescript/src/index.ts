@@ -15,7 +15,6 @@ export {
   type DelayedJob,
   type Lane,
   type LaneSettings,
-  type ListedJob,
   Queue,
   type QueueOptions,
 } from "./queue.js";
@@ -29,6 +28,7 @@ export type {
   JobStatus,
   JobStep,
   JobSummary,
+  ListedJob,
   Steered,
 } from "./records.js";
 export type { Schedule, ScheduleOptions, ScheduleRun } from "./schedules.js";

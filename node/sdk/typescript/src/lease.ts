@@ -3,9 +3,9 @@
  * outcome to the cluster.
  */
 
+import type { AskOptions } from "./asker.js";
 import { Batch } from "./batch.js";
 import { performance } from "./builtins.js";
-import type { AskOptions, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
 import { ageMs, type Moment, moment, STALL_MS } from "./contact.js";
@@ -32,13 +32,14 @@ import { Job, type Run, titleOf } from "./job.js";
 import { escaped, GROUP, line } from "./line.js";
 import { log } from "./log.js";
 import { allReady, type Fields, JOB_NAME, joined, MAX_BATCH, type Message, RESULT_TTL } from "./message.js";
-import { aroundAttempt, type DeadHook } from "./middleware.js";
+import { aroundAttempt } from "./middleware.js";
 import { affectsAllJobs, endsDelivery, isPermanentFailure, leaveOut } from "./refusals.js";
-import type { Route } from "./routes.js";
 import { ClusterStepStore } from "./stepping.js";
 import { Steps } from "./steps.js";
-import { after, Latch, type Semaphore, sleep } from "./time.js";
+import type { Route } from "./task.js";
+import { after, Latch, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
+import type { WorkerContext } from "./worker-context.js";
 
 /**
  * The normal and the urgent interval between deadline extensions. The normal interval is short because a worker
@@ -50,37 +51,6 @@ const [EXTEND_MS, URGENT_EXTEND_MS] = [3_000, 500];
 const STOP_MS = 5_000;
 const BLOCKED_FINISH_DELAY_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
-
-/** The interface that a lease uses to access its worker. */
-export interface WorkerContext {
-  cluster: Cluster;
-  routeOf(name: string | undefined): Route;
-  onDead: DeadHook | undefined;
-  maxRunMs: number;
-  /**
-   * The queue's maximum number of attempts. Set only on older clusters, where some nodes do not mark a job's last
-   * attempt.
-   */
-  maxDeliveries: number | undefined;
-  maxMessageBytes: number;
-  permits: Semaphore;
-  /**
-   * Frees the concurrency slot of a handler that cannot be stopped, so that the next job can start. Calls `giveUp`
-   * when the worker ends.
-   */
-  replace(ended: Latch, giveUp: () => void): void;
-  stopping: Latch;
-  /**
-   * Set during a shutdown, when the worker stops waiting for its handlers. By then the grace time is over, and the
-   * handlers have had a short extra time to stop.
-   */
-  abandoning: Latch;
-  /**
-   * The shutdown stage after `abandoning`: the time for reporting the last job outcomes has run out too. From then
-   * on, a report that fails is not retried.
-   */
-  givingUp: Latch;
-}
 
 type Failure = { error: unknown };
 type Ended = { value: unknown } | Failure;

@@ -9,10 +9,17 @@ import { capturing } from "./capture.js";
 import type { ChildFields, ReadChildren } from "./children.js";
 import { described } from "./describe.js";
 import { JobCancelled, JobLost, Sleeping, WiberError } from "./errors.js";
-import type { MadeJobOptions } from "./made.js";
 import { type Encoded, encoded, JOB_NAME, type Message } from "./message.js";
 import { fieldsOf, type JobProgress, type StepFields, storedValue } from "./records.js";
-import { keyOf, type Piece, type StepStore } from "./steps.js";
+import { keyOf, type Piece, type StepStore } from "./step-store.js";
+
+/** The outcomes that a test supplies, and its `AbortSignal`. `MadeJobOptions` describes each field. */
+interface Supplied {
+  steps?: Record<string, unknown>;
+  signals?: Record<string, unknown>;
+  children?: Record<string, readonly unknown[]>;
+  signal?: AbortSignal;
+}
 
 function endOf(outcome: unknown): Partial<ChildFields> {
   if (outcome instanceof JobCancelled) return { state: "cancelled" };
@@ -44,7 +51,7 @@ export class InMemoryStepStore implements StepStore {
    * because the message would be lost, unless it happens inside `capture()`.
    */
   constructor(
-    { steps = {}, signals = {}, children = {}, signal }: MadeJobOptions,
+    { steps = {}, signals = {}, children = {}, signal }: Supplied,
     private readonly isTest: boolean,
   ) {
     this.values = { ...steps };

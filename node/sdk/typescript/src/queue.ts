@@ -19,6 +19,7 @@ import {
   type JobState,
   type JobStatus,
   type JobSummary,
+  type ListedJob,
   type Steered,
   summaryOf,
 } from "./records.js";
@@ -105,21 +106,6 @@ export interface Lane {
   why: string | null;
   weight: number;
   paused: boolean;
-}
-
-export interface ListedJob {
-  offset: number;
-  state: JobState;
-  id: string | null;
-  key: string | null;
-  attempt: number;
-  error: string | null;
-  worker: string | null;
-  /**
-   * True if the job is only waiting, for example for its child jobs. Its state is then "retrying", although it has
-   * not failed.
-   */
-  sleeping?: boolean;
 }
 
 /** A delayed job has no offset yet. */

@@ -117,6 +117,21 @@ export interface JobRecord<Result = unknown> extends JobFacts {
   heldUp?: string;
 }
 
+export interface ListedJob {
+  offset: number;
+  state: JobState;
+  id: string | null;
+  key: string | null;
+  attempt: number;
+  error: string | null;
+  worker: string | null;
+  /**
+   * True if the job is only waiting, for example for its child jobs. Its state is then "retrying", although it has
+   * not failed.
+   */
+  sleeping?: boolean;
+}
+
 /** A job must meet all conditions. */
 export interface JobFilter {
   state?: JobStatus;

@@ -3,32 +3,7 @@
 import { UnknownTask } from "./errors.js";
 import type { Job } from "./job.js";
 import { printable } from "./log.js";
-import type { DeadHook } from "./middleware.js";
-import type { ScheduleOptions } from "./schedules.js";
-import type { AnyTask } from "./task.js";
-
-export interface Route {
-  handler(job: Job): unknown;
-  /**
-   * Whether the handler is a task. Tasks are checked more strictly. For example, a result that JSON would damage is
-   * an error for a task, but only a warning for a plain handler.
-   */
-  isTask: boolean;
-  maxRunMs?: number;
-  maxDeliveries?: number;
-  onDead?: DeadHook;
-  schedule?: ScheduleOptions<unknown>;
-}
-
-export function checkHandler(handler: unknown): void {
-  if (typeof handler !== "function" || /Generator/.test(handler.constructor.name))
-    throw new TypeError("a handler is a function that returns");
-}
-
-export function checkHook(hook: unknown): DeadHook | undefined {
-  if (hook !== undefined && typeof hook !== "function") throw new TypeError("onDead is a function");
-  return hook as DeadHook | undefined;
-}
+import { type AnyTask, checkHandler, type Route } from "./task.js";
 
 /** Returns the route of each task by name, and the fallback route for all other jobs. */
 export function routesOf(queue: string, work: unknown): [named: Map<string, Route>, other: Route] {

@@ -1,7 +1,8 @@
 /** The schedules of a queue. */
 
+import type { Asker } from "./asker.js";
 import { crypto } from "./builtins.js";
-import { type Asker, NO_OLDER_FORM } from "./cluster.js";
+import { NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, milliseconds, Refused } from "./errors.js";
 import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "./line.js";

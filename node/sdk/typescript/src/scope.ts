@@ -1,14 +1,38 @@
 /** Tracks which step the current code belongs to, so that the jobs it enqueues are stored with that step. */
 
 import type { Batch, Part } from "./batch.js";
-import { crypto } from "./builtins.js";
+import { crypto, hooks, types } from "./builtins.js";
 import type { Cluster } from "./cluster.js";
-import { current } from "./current.js";
+import { shared } from "./copies.js";
 import { WiberError } from "./errors.js";
+import { setInvalidListener } from "./finality.js";
 import { log } from "./log.js";
 import { allReady, type Message } from "./message.js";
-import type { StepStore } from "./steps.js";
+import type { StepStore } from "./step-store.js";
 import type { Stored } from "./store.js";
+
+/**
+ * The job's `step` or `join` call that the current code is running in. An `AsyncLocalStorage` slows down every
+ * promise in the process, but only after its first `run`. So programs that make neither call pay nothing.
+ */
+const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
+
+setInvalidListener(() => {
+  const scope = current.getStore();
+  if (scope) scope.isRefused = true;
+});
+
+/**
+ * Returns whether the current code is a callback from a socket, a timer or a step, rather than the handler's own
+ * code. Call it only for code outside the job's running steps.
+ *
+ * The handler's own code always resumes from a promise. Node reports that promise as the current async resource. If
+ * Node does not track promises, it reports the async id 0 instead (1 in the main script).
+ */
+export function isCallback(): boolean {
+  if (current.getStore()) return true;
+  return hooks.executionAsyncId() > 1 && !types.isPromise(hooks.executionAsyncResource());
+}
 
 /**
  * The context in which a piece of handler code runs: either a step's function, or an iterable that yields child

@@ -7,10 +7,10 @@
  */
 
 import { performance } from "./builtins.js";
+import type { Cluster } from "./cluster.js";
 import { shared } from "./copies.js";
 import { watchLauncher } from "./launcher.js";
 import { log } from "./log.js";
-import type { Worker } from "./worker.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /**
@@ -19,7 +19,16 @@ const SIGNALS = ["SIGTERM", "SIGINT"] as const;
  */
 const DUPLICATE_SIGNAL_MS = 500;
 
-type Running = Pick<Worker, "stop" | "cluster" | "takesSignals" | "alive" | "joined" | "queueName" | "functions">;
+/** A running worker, which can come from another copy of the library. `Worker` describes the members. */
+interface Running {
+  readonly cluster: Cluster;
+  readonly queueName: string;
+  readonly functions: readonly unknown[];
+  readonly takesSignals: boolean;
+  readonly alive: boolean;
+  readonly joined: boolean;
+  stop(): Promise<void>;
+}
 
 interface Shutdown {
   beganMs: number;

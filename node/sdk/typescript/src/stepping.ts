@@ -22,15 +22,15 @@ import {
 } from "./errors.js";
 import { warnOfDroppedSuccessor } from "./exclusion.js";
 import { final } from "./finality.js";
-import type { Lease, WorkerContext } from "./lease.js";
 import { GROUP, line, option, required } from "./line.js";
 import { log } from "./log.js";
-import { type Encoded, framed, joined } from "./message.js";
+import { type Encoded, type Fields, framed, joined } from "./message.js";
 import { Reporter } from "./progress.js";
 import { allSteps, type JobProgress, type ListedStep, type StepFields } from "./records.js";
 import { affectsAllJobs, endsDelivery, FULL_DISK, isIdTaken, leaveOut, repeatsId } from "./refusals.js";
-import { keyOf, type Piece, type StepStore } from "./steps.js";
+import { keyOf, type Piece, type StepStore } from "./step-store.js";
 import { sleep } from "./time.js";
+import type { WorkerContext } from "./worker-context.js";
 
 /**
  * The pause before a request is retried. If the receipt has expired, the pause also lets a redelivery with a new
@@ -45,6 +45,18 @@ const MAX_DUPLICATE_ID_TRIES = 5;
 const STAY_FORMAT = 6;
 /** The clusters where every node supports `STEP --stay`. */
 const clustersSupportingStay = new WeakSet<Cluster>();
+
+/** The part of a job's lease that its steps use. `Lease` describes the members. */
+interface StepLease {
+  readonly title: string;
+  readonly delivery: Fields;
+  readonly isRunning: boolean;
+  readonly stopReason: Error | undefined;
+  acceptsRedelivery: boolean;
+  watch(): void;
+  abort(reason: Error): void;
+  leave(reason: Error): void;
+}
 
 export class ClusterStepStore implements StepStore {
   readonly failingMs = 5_000;
@@ -70,7 +82,7 @@ export class ClusterStepStore implements StepStore {
 
   constructor(
     private readonly context: WorkerContext,
-    private readonly lease: Lease,
+    private readonly lease: StepLease,
   ) {}
 
   get title(): string {

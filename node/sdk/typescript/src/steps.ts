@@ -9,69 +9,21 @@
 import { Batch, type Part } from "./batch.js";
 import { performance } from "./builtins.js";
 import { Children, type ChildSource, piecesOf, type ReadChildren } from "./children.js";
-import type { Cluster } from "./cluster.js";
-import { isCallback } from "./current.js";
 import { Defer, InvalidData, milliseconds, Refused, WiberError } from "./errors.js";
 import { asInvalid, isRefusal } from "./finality.js";
 import { refuseOthers, stepName } from "./line.js";
 import { log } from "./log.js";
-import { allReady, type Encoded, encodedLossless, type Message } from "./message.js";
-import { fieldsOf, type JobProgress, type JobStep, type StepFields, storedValue } from "./records.js";
+import { allReady, type Encoded, encodedLossless } from "./message.js";
+import { fieldsOf, type JobStep, type StepFields, storedValue } from "./records.js";
 import { checkSchema, type Schema, validate } from "./schema.js";
-import { runningScope, Scope, stepFor } from "./scope.js";
+import { isCallback, runningScope, Scope, stepFor } from "./scope.js";
+import { keyOf, type Piece, type StepStore } from "./step-store.js";
 import { after, Latch, sleep, Watched } from "./time.js";
 
 const BIND_ADVICE = "wrap callbacks in AsyncResource.bind";
 const BLOCKED_SLEEP_WARNING_MS = 5_000;
 const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
-
-/**
- * The part of a `job.join`'s child jobs that is sent in one request. Sending the last part can put the parent job
- * to sleep, unless `isDetached` is set.
- */
-export interface Piece {
-  from: number;
-  messages: Message[];
-  hasMore: boolean;
-  isDetached: boolean;
-}
-
-/** Keeps the steps of a job: in a cluster, or in memory for a test. `wait` and `list` can throw `Sleeping`. */
-export interface StepStore {
-  /** Names the job in the log. */
-  readonly title: string;
-  readonly maxMessageBytes: number;
-  /**
-   * If a concurrent step has just failed, the job waits this long before it goes to sleep. This gives the step's
-   * error time to propagate out of the handler.
-   */
-  readonly failingMs: number;
-  /**
-   * The error that ended the run, set when `job.step`, `job.wait` or `job.join` first throws it. This error decides
-   * the attempt's outcome, even if the handler catches it.
-   */
-  readonly over: Error | undefined;
-  /** Throws if the run must not begin another step. */
-  check(): void;
-  holdsJobsOf(cluster: Cluster): boolean;
-  /** Returns the steps that the job has begun. The map's keys come from `keyOf`. */
-  load(): Promise<Map<string, StepFields>>;
-  /** Stores a step. If the step was already stored, returns that earlier step. */
-  save(name: string, value: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined>;
-  wait(name: string, timeoutMs: number | undefined): Promise<StepFields>;
-  /**
-   * Adds the child jobs in `piece` to those that the `job.join` called `name` waits for. Returns whether its list
-   * of children is now complete.
-   */
-  list(name: string, piece: Piece): Promise<boolean>;
-  children(name: string): ReadChildren;
-  report(progress: JobProgress): void;
-}
-
-export function keyOf(kind: JobStep["kind"], name: string): string {
-  return `${kind} ${name}`;
-}
 
 export class Steps<Store extends StepStore = StepStore> {
   readonly #names = new Set<string>();

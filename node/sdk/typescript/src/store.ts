@@ -1,8 +1,8 @@
 /** Stores messages and jobs, alone or in batches. */
 
+import type { Request } from "./asker.js";
 import { capturing } from "./capture.js";
 import type { Cluster } from "./cluster.js";
-import * as compat from "./compat.js";
 import { OutcomeUnknown } from "./errors.js";
 import { newId } from "./line.js";
 import { allReady, joined, MAX_BATCH, type Message } from "./message.js";
@@ -36,6 +36,16 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
 }
 
 /**
+ * Builds a request from the command `first`, followed by one `PUBLISH` per message. Returns `undefined` if a job
+ * has options that need log format 5.
+ */
+export function published(first: string, messages: Message[], ids: string[] = []): Request | undefined {
+  if (messages.some((of) => of.terms !== "")) return undefined;
+  const parts = messages.map((of, at) => of.encode(ids[at] ?? of.id, true));
+  return [joined(first, parts), messages.length + (first ? 1 : 0)];
+}
+
+/**
  * Stores the messages in one commit. With `refusesDuplicates`, the whole batch is refused if a job's id is already
  * known.
  */
@@ -57,7 +67,7 @@ export async function store(cluster: Cluster, messages: Message[], refusesDuplic
       changes: true,
       needs: messages.map((of) => of.declaration),
       stores: true,
-      older: () => compat.published(first, messages, ids),
+      older: () => published(first, messages, ids),
     });
     return ids.map((id, at) => storedOf(lines[first ? at + 1 : at] ?? "", id, messages[at]?.id === undefined));
   } catch (error) {

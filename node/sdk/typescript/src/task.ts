@@ -12,7 +12,6 @@ import { type JobOptions, JsonText, MESSAGE_AS_DATA, Message, NO_DATA } from "./
 import type { DeadHook } from "./middleware.js";
 import type { TxOption } from "./outbox/drivers.js";
 import type { Queue } from "./queue.js";
-import { checkHandler, checkHook, type Route } from "./routes.js";
 import type { ScheduleOptions } from "./schedules.js";
 import { checkSchema, type Schema, validate } from "./schema.js";
 
@@ -48,6 +47,20 @@ export interface TaskOptions<Data = unknown> {
 
 /** The options of a single job. They override the task's options. */
 export type TaskJobOptions = Omit<JobOptions, "name">;
+
+/** A handler and its settings, as a worker runs them. */
+export interface Route {
+  handler(job: Job): unknown;
+  /**
+   * Whether the handler is a task. Tasks are checked more strictly. For example, a result that JSON would damage is
+   * an error for a task, but only a warning for a plain handler.
+   */
+  isTask: boolean;
+  maxRunMs?: number;
+  maxDeliveries?: number;
+  onDead?: DeadHook;
+  schedule?: ScheduleOptions<unknown>;
+}
 
 /** A task with any data and result types. `Worker` accepts a list of these. */
 export interface AnyTask {
@@ -128,6 +141,18 @@ function dataOf(job: Job): unknown {
   } catch (cause) {
     throw new InvalidData(`the data of the task ${job.name} is no JSON`, { cause });
   }
+}
+
+/** @internal */
+export function checkHandler(handler: unknown): void {
+  if (typeof handler !== "function" || /Generator/.test(handler.constructor.name))
+    throw new TypeError("a handler is a function that returns");
+}
+
+/** @internal */
+export function checkHook(hook: unknown): DeadHook | undefined {
+  if (hook !== undefined && typeof hook !== "function") throw new TypeError("onDead is a function");
+  return hook as DeadHook | undefined;
 }
 
 function checkCron(task: string, schema: Schema | undefined, priority: number | undefined): void {

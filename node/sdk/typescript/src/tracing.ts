@@ -6,11 +6,25 @@
 import { withoutSentrySpans } from "./context.js";
 import { described } from "./describe.js";
 import { Defer } from "./errors.js";
-import type { Job } from "./job.js";
 import { GROUP } from "./line.js";
-import type { NewJob } from "./middleware.js";
 
 type Headers = Record<string, string>;
+
+/** The fields of a new job that its producer span uses. */
+interface Produced {
+  readonly queue: string;
+  readonly name: string | undefined;
+  readonly headers: Headers;
+}
+
+/** The fields of a delivered job that its consumer span uses. */
+interface Consumed {
+  readonly topic: string;
+  readonly id: string;
+  readonly name: string | undefined;
+  readonly attempt: number;
+  readonly headers: Headers;
+}
 
 interface Span {
   end(): void;
@@ -96,7 +110,7 @@ function noteError(span: Span, error: unknown): void {
 }
 
 export function inProducerSpan<T extends { id: string | undefined }>(
-  { queue, name, headers }: NewJob,
+  { queue, name, headers }: Produced,
   operation: string,
   work: () => Promise<T>,
 ): Promise<T> {
@@ -125,7 +139,7 @@ export function inProducerSpan<T extends { id: string | undefined }>(
  * Runs `work`, a job's attempt, inside a consumer span. If the attempt fails, `work` returns the error instead of
  * throwing it.
  */
-export function inConsumerSpan(job: Job, work: () => Promise<{ error: unknown } | undefined>): Promise<unknown> {
+export function inConsumerSpan(job: Consumed, work: () => Promise<{ error: unknown } | undefined>): Promise<unknown> {
   const { context, propagation, trace } = api();
   if (!(context && propagation && trace)) return work();
   const attributes = {

@@ -8,17 +8,18 @@ import { DeliveryConfirmer } from "./contact.js";
 import { loadMaxDeliveries, reportCrashes } from "./deaths.js";
 import { codeOf, Denied, milliseconds, Refused, WiberError } from "./errors.js";
 import type { Job } from "./job.js";
-import { Lease, type WorkerContext } from "./lease.js";
+import { Lease } from "./lease.js";
 import { escaped, GROUP, label, line, option, refuseOthers, required } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
 import type { DeadHook } from "./middleware.js";
 import { Queue } from "./queue.js";
-import { checkHook, routesOf } from "./routes.js";
+import { routesOf } from "./routes.js";
 import { type ScheduleOptions, Schedules } from "./schedules.js";
 import { register, running, unregister } from "./signals.js";
-import type { AnyTask } from "./task.js";
+import { type AnyTask, checkHook } from "./task.js";
 import { after, Latch, Semaphore } from "./time.js";
+import type { WorkerContext } from "./worker-context.js";
 
 /**
  * The function that runs a job. If it returns, the job is done. If it throws, the job is retried, unless the error
