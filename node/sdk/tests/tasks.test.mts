@@ -62,7 +62,7 @@ test("a timeout shows the error with which its handler has ended", async () => {
 });
 
 test("a text that comes only in Base64 is text", async () => {
-  const { decoded } = await import(new URL("../typescript/dist/message.js", import.meta.url).href);
+  const { decoded } = await import(new URL("../typescript/dist/forms/message.js", import.meta.url).href);
   const bodies = [
     ["text/plain", "YQA="],
     ["application/json", "MQ=="],

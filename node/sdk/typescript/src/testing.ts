@@ -6,13 +6,13 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { type Client, clusterOverride, defaultClient, VARIABLES } from "./client.js";
-import { WiberError } from "./errors.js";
-import { log } from "./log.js";
-import { running } from "./signals.js";
+import { WiberError } from "./forms/errors.js";
+import { log } from "./forms/log.js";
+import { type Client, clusterOverride, defaultClient, VARIABLES } from "./messages/client.js";
+import { running } from "./worker/signals.js";
 
-export { capture, type Enqueued } from "./capture.js";
-export { type MadeJob, type MadeJobOptions, makeJob } from "./made.js";
+export { capture, type Enqueued } from "./connection/capture.js";
+export { type MadeJob, type MadeJobOptions, makeJob } from "./jobs/made.js";
 
 /** Three nodes and a gateway. */
 export interface TemporaryCluster {
