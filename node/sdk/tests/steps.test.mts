@@ -175,6 +175,32 @@ test("an older cluster refuses a step before it runs, and progress does no harm"
 });
 
 describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
+  test("the size of a value does not change its meaning in a step, a task's data or a result", async (t) => {
+    const updates = [{ name: "new" }, { email: null }, { name: "", city: { zip: 0 } }];
+    const queue = newQueue();
+    const echo = queue.task("echo", async (data: unknown, job) => {
+      const value = typeof data === "number" ? Buffer.alloc(data, job.key, "hex") : data;
+      const first = await job.step("keep", () => value);
+      assert.deepEqual(first, value);
+      // The job sleeps here, so its second run reads the step's value from the cluster.
+      await job.wait("pause", { timeoutMs: 1 });
+      return first;
+    });
+    const worker = new Worker(queue, [echo], { concurrency: 8 });
+    t.after(() => worker.stop({ graceMs: 0 }));
+    for (const size of [0, 1, 15, 20, 1_001, 30_000]) {
+      const texts = ["é", "\0", "[1]", "\ufeff"].map((text) => text.repeat(size));
+      const list = Array.from({ length: size }, (_, at) => updates[at % updates.length]);
+      const checks = [list, ...texts].map(async (value) => {
+        assert.deepEqual(await (await echo.enqueue(value)).result(PATIENCE_MS), value);
+      });
+      const byteChecks = ["00", "61", "ff"].map(async (key) => {
+        assert.deepEqual(await (await echo.enqueue(size, { key })).result(PATIENCE_MS), Buffer.alloc(size, key, "hex"));
+      });
+      await Promise.all([...checks, ...byteChecks]);
+    }
+  });
+
   for (const cause of ["cancel", "maxRunMs", "order"]) {
     test(`a handler that ignores its signal keeps its name or key, but not its place: ${cause}`, async (t) => {
       const queue = newQueue({ ackTimeoutMs: 3_000, maxDeliveries: 1, order: "key" });
