@@ -477,7 +477,12 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     if !world.settings().has_gateway {
         run_single_faults(cluster, clients, dice).await;
     }
-    let enough = until(|| world.counters().get(Count::Operations) >= MIN_OPERATIONS);
+    let least = if world.settings().has_gateway {
+        world.counters().get(Count::Operations) + 10
+    } else {
+        MIN_OPERATIONS
+    };
+    let enough = until(|| world.counters().get(Count::Operations) >= least);
     if timeout(PROGRESS_TIMEOUT, enough).await.is_err() {
         return world.fail(format!(
             "too few operations {} s after the faults ended",

@@ -61,9 +61,10 @@ struct Action<'a> {
 
 impl Clients {
     pub(crate) fn start_chat(cluster: &Cluster) -> Self {
-        let clients = Self::without_tasks(cluster, 1);
+        let has_gateway = cluster.world.settings().has_gateway;
+        let clients = Self::without_tasks(cluster, u64::from(!has_gateway));
         // A gateway's faults last long, so its people are slow.
-        let pauses_ms = if cluster.world.settings().has_gateway {
+        let pauses_ms = if has_gateway {
             clients.start_gateway();
             [10, 500]
         } else {
