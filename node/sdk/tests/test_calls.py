@@ -26,6 +26,7 @@ import wiber
 from nodes import PATIENCE
 from opentelemetry import propagate
 from wiber import testing
+from wiber.codec import type_with_notes
 from wiber.message import decoded
 from wiber.notices import warn_once
 
@@ -206,7 +207,8 @@ def some_call(pick: random.Random, leaves: dict[Any, list[Any]]) -> tuple[Any, l
 
 
 def run(task: wiber.Task[..., Any], message: wiber.Message) -> Any:
-    return wiber.Worker(task.queue)(testing.make_job(json.loads(message.body), headers=message.headers))
+    fields = {"topic": message.topic, "id": "a", "offset": 1, "logical_time": 1, "delivery": 1}
+    return wiber.Worker(task.queue)(wiber.Job({**fields, "text": message.body.decode(), "headers": message.headers}))
 
 
 def echo_of(hint: Any) -> wiber.Task[..., Any]:
@@ -234,7 +236,7 @@ def test_a_job_gets_what_the_direct_call_gets(leaves: dict[Any, list[Any]], capl
             assert (shown(run(task, message)), caplog.messages) == (direct, []), (seed, function.__annotations__)
 
 
-def test_a_result_arrives_as_it_is_unless_its_notes_have_no_room(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_result_arrives_as_it_is(caplog: pytest.LogCaptureFixture) -> None:
     for seed in range(SEEDS):
         warn_once.cache_clear()
         caplog.clear()
@@ -245,17 +247,24 @@ def test_a_result_arrives_as_it_is_unless_its_notes_have_no_room(caplog: pytest.
         except TypeError as error:
             assert "looks the same" in str(error), seed
             continue
-        if "do not fit" in caplog.text:
-            assert len(body) > 100, seed
-            continue
-        read = task._load_result(decoded(kind, body.decode(), None), kind)
-        assert (shown(read), caplog.messages) == (shown(value), []), (seed, hint)
+        read = task._load_result(decoded(kind, body.decode(), None), type_with_notes(kind, body.decode(), None))
+        warnings = [text for text in caplog.messages if "before 0.5.0" not in text]
+        assert (shown(read), warnings) == (shown(value), []), (seed, hint)
 
 
-def test_arguments_steps_signals_and_results_keep_their_values_in_a_cluster(new_queue: str) -> None:
+def unlike_updates(count: int) -> list[Update]:
+    """Returns updates that set different fields, so that their notes do not compress well."""
+    pick, fields = random.Random(count), ["name", "email"]
+    return [Update.model_validate(dict.fromkeys(pick.sample(fields, pick.randint(0, 2)))) for _ in range(count)]
+
+
+@pytest.mark.parametrize("updates", [[Update(name="A")] * 500, unlike_updates(2000)], ids=["alike", "unlike"])
+def test_arguments_steps_signals_and_results_keep_their_values_in_a_cluster(
+    updates: list[Update], new_queue: str
+) -> None:
     queue = wiber.Queue(new_queue, max_deliveries=1)
     hint: Any = tuple[Price, dict[str, list[Update]], datetime]
-    value = Price(5), {"a": [Update(name="A")] * 500}, LOCAL
+    value = Price(5), {"a": updates}, LOCAL
     echo = queue.task(echo_of(hint).function)
 
     @queue.task
@@ -265,7 +274,8 @@ def test_arguments_steps_signals_and_results_keep_their_values_in_a_cluster(new_
         return [shown(of) == shown(value) for of in (*stored, *job.join("join", [echo.message(value)]).results())]
 
     with wiber.Worker(queue):
-        assert shown(echo.enqueue(value).result(PATIENCE)) == shown(value)
+        results = [call.enqueue(value).result(PATIENCE) for call in (echo, echo.options(id="own"))]
+        assert [shown(of) == shown(value) for of in results] == [True] * 2
         (job := flow.enqueue()).signal("go", value)
         assert job.result(PATIENCE) == [True] * 3
 
@@ -340,12 +350,47 @@ def test_a_loss_names_its_field(caplog: pytest.LogCaptureFixture) -> None:
         echo_of(Order).message(Order(anything=Decimal(1)))
 
 
-def test_notes_without_room_are_warned_of(caplog: pytest.LogCaptureFixture) -> None:
-    task, unlike = echo_of(list[Update]), [Update(), Update(name="A")] * 1500
+def test_notes_without_room_leave_the_json_as_it_is(caplog: pytest.LogCaptureFixture) -> None:
+    warn_once.cache_clear()
+    task, updates = echo_of(list[Update]), unlike_updates(2000)
     assert "job-call" in task.message([Update()] * 3000).headers and not caplog.text
-    assert max(len(task._dump_result(unlike[:count])[0]) for count in range(100)) <= 256
-    assert "job-call" not in task.message(unlike).headers
-    assert "do not fit" in caplog.text and "fields marked as set" in caplog.text
+    assert max(len(task._dump_result(updates[:count])[0]) for count in range(100)) <= 256
+    message = task.message(updates)
+    assert json.loads(message.body) == {"value": [of.model_dump(mode="json") for of in updates]}
+    assert [of.model_fields_set for of in run(task, message)] == [of.model_fields_set for of in updates]
+    assert "before 0.5.0" in caplog.text and "fields marked as set" in caplog.text
+
+
+@pytest.mark.parametrize("space", ["", "\n", " \t" * 100])
+def test_other_white_space_after_the_json_means_nothing(space: str) -> None:
+    task = echo_of(UUID | str)
+    message = task.message(str(ID))
+    message.body += space.encode()
+    assert run(task, message) == str(ID)
+
+
+@dataclass
+class Halved:
+    amount: int
+
+    def __post_init__(self) -> None:
+        self.unit = {4: 1.0, 16: 1}.get(self.amount)
+        self.amount //= 2
+
+
+@pytest.mark.parametrize("count", [1, 20])
+def test_compressed_notes_keep_equal_values_of_different_types_apart(count: int) -> None:
+    task, values = echo_of(list[Halved]), [Halved(4), Halved(16)] * count
+    assert [type(of.unit) for of in run(task, task.message(values))] == [float, int] * count
+
+
+@pytest.mark.parametrize("count", [3, 40, 2000])
+def test_a_decorator_gets_any_number_of_keywords_in_their_order(count: int) -> None:
+    def function(last: int, **others: int) -> None: ...
+
+    task = wiber.Queue("q").task(functools.wraps(function)(lambda **kwargs: list(kwargs)))
+    keywords = {uuid4().hex: 1 for _ in range(count)} | {"last": 1}
+    assert run(task, task.message(**keywords)) == list(keywords)
 
 
 def test_notes_stay_with_their_call_and_change_no_data(wiber_enqueued: testing.Captured) -> None:

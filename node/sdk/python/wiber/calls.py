@@ -1,7 +1,8 @@
 """Converts a task call to job data and back.
 
-The data maps argument names to values. Any *notes* are sent in a header. Notes record the details of the values
-that JSON cannot express. For a decorated function, they also record which arguments were passed as keywords.
+The data maps argument names to values. Any *notes* are sent in a header, or after the data if they are long. Notes
+record the details of the values that JSON cannot express. For a decorated function, they also record which arguments
+were passed as keywords.
 """
 
 from __future__ import annotations
@@ -10,19 +11,17 @@ import inspect
 from typing import Any
 
 from .codec import Codec, Notes, dump_noted, unpacked
+from .message import Call
 from .notices import warn_once
 
 #: Half of a message's room for headers, in bytes.
 _MAX_NOTES_BYTES = 4096
-#: With more, the note leaves out those of `**kwargs`, to fit into its header.
-_MAX_KEYWORDS = 32
 
 
-def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str] | None) -> tuple[Any, str]:
-    if keywords and len(keywords) > _MAX_KEYWORDS:
-        keywords = [name for name in keywords if name in arguments]
+def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str] | None) -> tuple[Any, Call]:
     notes = Notes(None if keywords is None else {"keywords": keywords})
-    return dump_noted(f"a call of the task {task}", codec, arguments, notes, _MAX_NOTES_BYTES)
+    data, header, trailer = dump_noted(f"a call of the task {task}", codec, arguments, notes, _MAX_NOTES_BYTES)
+    return data, Call(task, header, trailer)
 
 
 def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[str, Any], list[str] | None]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, cast
 
 from .errors import ResultMissing, WiberError
 from .message import Message
-from .records import JobFields, Status, outcome_of
+from .records import JobFields, Status, outcome_of, result_type_of
 from .threads import blocking, on_loop
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class Child(Generic[T_co]):
             error._is_final, error._join = bool(join), join
             raise
         rebuild = RESULT_LOADERS.get((self.queue, self.name))
-        return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
+        return cast(T_co, rebuild(value, result_type_of(self._fields)) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
         """Returns this child job's fields, for use in the exception that its parent gets.

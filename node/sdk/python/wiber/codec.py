@@ -2,7 +2,8 @@
 
 *Notes* are the details of a value that JSON cannot express, such as which fields of a model are unset. They are
 sent separately, and older readers ignore them. They cannot go into the JSON, because other languages read that
-JSON, and a parent job identifies its child jobs by their JSON.
+JSON, and a parent job identifies its child jobs by their JSON. Notes that are too long for their header or content
+type follow the JSON as a trailer of white space.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from datetime import datetime, time, timezone
 from enum import Enum
 from typing import Any, NamedTuple
 
-from .message import Encoded, encoded
+from .message import JSON_TYPE, Encoded, encoded
 from .notices import SCALARS, warn_once
+from .trailer import notes_after, trailer_of
 
 Convert = Callable[[Any], Any]
 ALL_SET = "arrives with all of its fields marked as set"
@@ -56,10 +58,13 @@ def _run_length_encode(notes: dict[str, Any]) -> dict[str, Any]:
     for key, fact in notes.items():
         if not (item := max(_POSITION.finditer(key), key=lambda of: int(of[0]), default=None)):
             found[key] = fact
-        elif (run := runs.get(around := (key[: item.start()], key[item.end() :]))) and run[3:] == [int(item[0]), fact]:
+            continue
+        position, around = int(item[0]), (key[: item.start()], key[item.end() :])
+        # Compare the facts as text, because `==` does not tell 1 from 1.0 or `True`.
+        if (run := runs.get(around)) and run[3] == position and repr(run[4]) == repr(fact):
             run[3] += 1
         else:
-            runs[around] = [*around, int(item[0]), int(item[0]) + 1, fact]
+            runs[around] = [*around, position, position + 1, fact]
             found.setdefault("runs", []).append(runs[around])
     return found
 
@@ -253,22 +258,31 @@ def unpacked(text: str) -> Notes:
         raise Misfit("has notes that this library has not written") from None
 
 
-def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> tuple[Any, str]:
-    """Encodes `value`, and returns its JSON and the packed `notes` (the details that JSON cannot express). Warns if
-    decoding the two would not give back the same value.
+def _change_when_read(codec: Codec, value: Any, sent: Any, notes: Notes) -> str | None:
+    try:
+        return change_of(value, notes.run(codec.load, sent))
+    except Misfit as misfit:
+        return f"{misfit} when it is read back"
+
+
+def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> tuple[Any, str, bytes]:
+    """Encodes `value`. Returns its JSON, at most `room` bytes of packed notes, and the trailer for the JSON. Warns if
+    decoding these would not give back the same value.
+
+    The trailer is empty if the notes fit into `room`. Otherwise it has all notes, and the packed notes have only
+    those about the whole value, for readers that ignore the trailer.
     """
     sent = notes.run(codec.dump, value)
-    if len(packed := notes.packed()) > room:
-        notes.found = {key: fact for key, fact in notes.found.items() if ":" not in key}
-        what, packed, notes.is_doubtful = f"{what}, whose details do not fit beside its JSON", notes.packed(), True
-    if notes.is_doubtful:
-        try:
-            change = change_of(value, notes.run(codec.load, sent))
-        except Misfit as misfit:
-            change = f"{misfit} when it is read back"
-        if change:
-            warn_once(f"in {what}, {change}; if that matters, convert it first, or annotate its exact type")
-    return sent, packed
+    if notes.is_doubtful and (change := _change_when_read(codec, value, sent, notes)):
+        warn_once(f"in {what}, {change}; if that matters, convert it first, or annotate its exact type")
+    if len(packed := notes.packed()) <= room:
+        return sent, packed, b""
+    of_whole = {key: fact for key, fact in notes.found.items() if ":" not in key}
+    short = Notes({key: fact for key, fact in of_whole.items() if len(Notes({key: fact}).packed()) <= room // 2})
+    if change := _change_when_read(codec, value, sent, short):
+        cause = f"in {what}, the details do not fit into a header, and a Python library before 0.5.0 ignores them"
+        warn_once(f"{cause}: there, {change}; upgrade any such library that reads this value")
+    return sent, short.packed(), trailer_of(packed)
 
 
 def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
@@ -277,9 +291,20 @@ def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
     """
     if AS_IS.get(type(value)) is codec.dump:
         return encoded(value, what)
-    sent, notes = dump_noted(what, codec, value, Notes(), _MAX_TYPE_NOTES_BYTES)
-    kind, body = encoded(sent, what)
-    return kind + _PARAMETER + notes if notes else kind, body
+    sent, notes, trailer = dump_noted(what, codec, value, Notes(), _MAX_TYPE_NOTES_BYTES)
+    # A string is usually stored as plain text, but only JSON can have a trailer.
+    kind, body = (JSON_TYPE, _JSON.encode(sent).encode()) if trailer and isinstance(sent, str) else encoded(sent, what)
+    return kind + _PARAMETER + notes if notes else kind, body + trailer
+
+
+def type_with_notes(content_type: str | None, text: str | None, binary: str | None) -> str | None:
+    """Returns the content type that `load_value` needs for a stored value. If the value has a trailer, the
+    trailer's notes replace those in the type. The parameters are those of `decoded`.
+    """
+    if not (content_type or "").startswith(JSON_TYPE):
+        return content_type
+    notes = notes_after((text or "") if binary is None else base64.b64decode(binary))
+    return JSON_TYPE + _PARAMETER + notes if notes else content_type
 
 
 def load_value(codec: Codec, sent: Any, content_type: str | None) -> Any:

@@ -17,7 +17,7 @@ from .cluster import no_older_form
 from .errors import Denied, Refused, ResultMissing, Seconds, seconds
 from .message import escaped, label, line
 from .notices import warn_once
-from .records import JobFields, JobRecord, JobRef, State, StepRecord, outcome_of, record_of, step_of
+from .records import JobFields, JobRecord, JobRef, State, StepRecord, outcome_of, record_of, result_type_of, step_of
 from .step_values import dump_by_class
 from .threads import blocking, on_loop
 
@@ -225,7 +225,7 @@ class JobHandle(Generic[T_co]):
 
     def _outcome(self, job: JobFields) -> tuple[Any, str | None]:
         self._pin_to(job)
-        return outcome_of(f"the job {self.id} of {self.queue}", job), job.get("result_type")
+        return outcome_of(f"the job {self.id} of {self.queue}", job), result_type_of(job)
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.queue} {self.id}>"

@@ -20,6 +20,7 @@ from . import tracing
 from .errors import Refused, Seconds, seconds
 from .finality import validating
 from .notices import change_in, warn_once
+from .trailer import notes_after
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 GROUP = "workers"
 TYPE, RESULT_TTL, JOB_NAME = "content-type", "result-ttl-ms", "job-name"
 JOB_CALL = "job-call"
+JSON_TYPE = "application/json"
 #: Masked notes begin with this, which tells them from those of another job.
 _NOTES_MAGIC = bytes(6)
 MAX_BATCH = 1_000
@@ -175,6 +177,7 @@ class Call(NamedTuple):
 
     task: str
     notes: str
+    trailer: bytes
 
 
 CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
@@ -191,6 +194,8 @@ def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
 
 
 def notes_of(job: Message | Record) -> str | None:
+    if notes := notes_after(job.body if isinstance(job, Message) else job.text):
+        return notes
     if JOB_CALL in job.headers or not (own := tracing.own_of(job.headers)):
         return job.headers.get(JOB_CALL)
     try:
@@ -211,7 +216,7 @@ def encoded(data: Any, what: str) -> Encoded:
     if isinstance(data, Message):
         advice = "call task.enqueue(…), or give a schedule the arguments as a dict and job_name=task.name"
         raise TypeError(f"{what} cannot be a Message; {advice}")
-    kind, text = ("text/plain", data) if isinstance(data, str) else ("application/json", _JSON.encode(data))
+    kind, text = ("text/plain", data) if isinstance(data, str) else (JSON_TYPE, _JSON.encode(data))
     if change := change_in(data):
         warn_once(f"in {what}, {change}; convert it first, or use a task, which rebuilds annotated types")
     return kind, text.encode()
@@ -345,7 +350,10 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
+    trailer = b""
     if (call := CALL.get()) and call.task == name:
+        # A subclass may have replaced the arguments with data that is not JSON.
+        trailer = call.trailer if isinstance(data, dict) else b""
         # Remove the library's own headers, because a handler may pass on the headers of its own job.
         headers = rest["headers"] = tracing.without_own(rest["headers"])
         headers.pop(JOB_CALL, None)
@@ -355,9 +363,11 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
             # The caller chose the id, so the same job with different metadata (`notes`) must still count as a
             # duplicate. So put the metadata into the trace header, the only header that the duplicate check ignores.
             text = _NOTES_MAGIC + base64.urlsafe_b64decode(f"{call.notes}==")
-            own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
+            body = encoded(data, f"the data for {queue}")[1] + trailer
+            own = base64.urlsafe_b64encode(_masked(text, name, body)).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)
     message = Message(queue, data, **rest)
+    message.body += trailer
     message.declaration, message.terms = declaration, terms_of(options) if options else b""
     message._given = options
     return message

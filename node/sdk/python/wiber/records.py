@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
+from .codec import type_with_notes
 from .errors import JobCancelled, JobFailed, JobLost, ResultMissing
 from .message import decoded, escaped, label, refuse_others, word
 
@@ -225,6 +226,11 @@ def outcome_of(name: str, job: JobFields) -> Any:
     if state == "lost":
         raise JobLost(f"{name} was deleted before its end, by a limit or its time to live")
     raise ResultMissing(f"{name} is unknown or has ended, and its result has expired or was not kept")
+
+
+def result_type_of(job: JobFields) -> str | None:
+    """Returns the content type of a job's result, with all notes that a task needs to rebuild the result."""
+    return type_with_notes(job.get("result_type"), job.get("result"), job.get("result_base64"))
 
 
 def progress_of(job: JobFields) -> str:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from .codec import Codec, Misfit, dump_value, load_value, part
+from .codec import Codec, Misfit, dump_value, load_value, part, type_with_notes
 from .errors import InvalidData, of_other_version
 from .message import Encoded, decoded
 from .values import Compiler
@@ -99,6 +99,7 @@ def value_of(step: Mapping[str, Any]) -> Any:
 def load(what: str, codec: Codec, step: Mapping[str, Any], empty: object = None) -> Any:
     """Decodes the stored value of `step`. If that value is absent or null, decodes `empty` instead."""
     try:
-        return load_value(codec, empty if (value := value_of(step)) is None else value, step.get("content_type"))
+        content_type = type_with_notes(step.get("content_type"), step.get("text"), step.get("base64"))
+        return load_value(codec, empty if (value := value_of(step)) is None else value, content_type)
     except (Misfit, ValueError, RecursionError) as error:
         raise of_other_version(f"the stored value of {what} does not fit its type: {error}") from None

@@ -203,8 +203,8 @@ class Task(TaskCall[P, T]):
                 arguments = dict(self._signature.bind(*args, **kwargs).arguments)
             else:
                 arguments = dict(zip(self._positional, args, strict=True))
-            data, notes = calls.dump(self.name, codec, arguments, keywords)
-            return data, CALL.set(Call(self.name, notes))
+            data, call = calls.dump(self.name, codec, arguments, keywords)
+            return data, CALL.set(call)
         except (Misfit, TypeError) as error:
             options = (kwargs.keys() & JobOptions.__optional_keys__) - {"name", *self._signature.parameters}
             advice = f"; for an option of the job, write task.options({min(options)}=…).enqueue(…)" if options else ""
