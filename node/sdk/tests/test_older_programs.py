@@ -1,14 +1,19 @@
-"""Tests that programs written for version 0.2.0 either still work or get a warning. `older-programs.test.mts` tests
-the same for TypeScript.
+"""Tests that programs written for earlier versions either still work or get a warning. `older-programs.test.mts`
+tests the same for TypeScript.
 """
 
 import dataclasses
+import functools
+import inspect
 import sys
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 import wiber
 from conftest import Start
 from nodes import Nodes, wait_for
+from wiber import testing
 from wiber.notices import warn_once
 
 OVERRIDING = """
@@ -73,3 +78,59 @@ def test_what_has_changed_warns(new_queue: str, shared_node: Nodes, caplog: pyte
     client.read(f"results.{new_queue}")
     assert "lacks the results" in caplog.text
     wait_for("the node's warning", lambda: "lacks the results" in (shared_node.folder / "n0.log").read_text())
+
+
+Function = Callable[..., Any]
+
+
+def reads_a_literal(function: Function) -> Function:
+    return functools.wraps(function)(lambda *args, **kwargs: (kwargs.get("tenant", "none"), function(*args, **kwargs)))
+
+
+def reads_a_given_name(function: Function, name: str = "tenant") -> Function:
+    return functools.wraps(function)(lambda *args, **kwargs: (kwargs.get(name, "none"), function(*args, **kwargs)))
+
+
+def reads_a_parameter(function: Function) -> Function:
+    return functools.wraps(function)(lambda *args, tenant="none": (tenant, function(*args)))
+
+
+def reads_nothing(function: Function) -> Function:
+    return functools.wraps(function)(lambda *args, **kwargs: function(*args, **kwargs))
+
+
+def reads_both(function: Function) -> Function:
+    return functools.wraps(function)(lambda *args, **kwargs: args[0] if args else kwargs["tenant"])
+
+
+def binds(function: Function) -> Function:
+    bind = inspect.signature(function).bind
+    return functools.wraps(function)(lambda *args, **kwargs: bind(*args, **kwargs).arguments["tenant"])
+
+
+@pytest.mark.parametrize(
+    ("decorator", "misses"),
+    [
+        (reads_a_literal, True),
+        (reads_a_given_name, True),
+        (reads_a_parameter, True),
+        (lambda function: reads_nothing(reads_a_literal(function)), True),
+        (reads_nothing, False),
+        (reads_both, False),
+        (binds, False),
+    ],
+)
+def test_a_decorator_that_misses_a_positional_argument_is_warned_of(
+    decorator: Function, misses: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    def bill(tenant: str = "") -> None: ...
+
+    def run(message: wiber.Message) -> None:
+        wiber.Worker(task.queue)(testing.make_job({"tenant": "acme"}, headers=message.headers))
+
+    warn_once.cache_clear()
+    task = wiber.Queue("q").task(decorator(bill))
+    run(task.message(tenant="acme"))
+    assert not caplog.text
+    run(task.message("acme"))
+    assert ("looks for tenant among the keywords" in caplog.text) == misses

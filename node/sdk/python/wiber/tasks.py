@@ -18,6 +18,7 @@ from . import calls
 from .children import RESULT_LOADERS
 from .cluster import log
 from .codec import Codec, Misfit, dump_value, load_value
+from .decorators import keywords_read_by
 from .errors import InvalidData, ResultMissing, Seconds, of_other_version, seconds
 from .finality import validating
 from .handle import JobHandle
@@ -225,7 +226,15 @@ class Task(TaskCall[P, T]):
                 warn_once(f"the decorator of the task {self.name} gets all arguments as keywords, because {cause}")
             return function(**arguments)
         args, kwargs = calls.spread(self._signature, arguments, keywords)
+        if self._takes_names and (missed := self._decorator_keywords.intersection(self._positional[: len(args)])):
+            cause = f"a decorator of the task {self.name} looks for {min(missed)} among the keywords"
+            advice = "enqueue it as a keyword, or let the decorator read `args`, too"
+            warn_once(f"{cause}, but since 0.4.0 an argument that was enqueued by position arrives in `args`; {advice}")
         return function(*args, **kwargs)
+
+    @functools.cached_property
+    def _decorator_keywords(self) -> set[str]:
+        return keywords_read_by(self.function)
 
     def _dump_result(self, value: Any) -> Encoded:
         try:
