@@ -83,6 +83,7 @@ check_end2end() { (cd end2end && ../node/sdk/node_modules/.bin/biome ci --error-
 check_libraries() {
   ruff check --no-cache node/sdk node/package end2end/installed &&
     ruff format --no-cache --check node/sdk node/package end2end/installed &&
+    PYTHONPATH=node/sdk/python lint-imports --no-cache --no-logo node/sdk/importlinter.toml &&
     mypy --strict --cache-dir target/mypy --python-version 3.10 node/sdk/python/wiber &&
     MYPYPATH=node/sdk/python mypy --strict --cache-dir target/mypy node/sdk/tests node/package/*.py end2end/installed/*.py &&
     (cd node/sdk && biome ci --error-on-warnings && tsc)

@@ -26,9 +26,9 @@ import wiber
 from nodes import PATIENCE
 from opentelemetry import propagate
 from wiber import testing
-from wiber.codec import type_with_notes
-from wiber.message import decoded
-from wiber.notices import warn_once
+from wiber.forms.codec import type_with_notes
+from wiber.forms.message import decoded
+from wiber.forms.notices import warn_once
 
 SEEDS = int(os.environ.get("WIBER_SEEDS", "500"))
 ID, LOCAL = UUID(int=7), datetime(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=1)
@@ -310,7 +310,7 @@ def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplo
     # Workers of an earlier release pass the raw headers to their tracer, which can drop a `traceparent` that is too
     # long. So the test allows that loss (`may_drop`) for raw headers. Headers cleaned by `without_own` must lose
     # nothing.
-    for headers, may_drop in (message.headers, count > 1), (wiber.tracing.without_own(message.headers), False):
+    for headers, may_drop in (message.headers, count > 1), (wiber.forms.tracing.without_own(message.headers), False):
         propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
         assert forwarded == given or (may_drop and not forwarded)
     assert "wiber" not in "".join(caplog.messages)

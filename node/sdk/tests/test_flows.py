@@ -13,9 +13,9 @@ import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
 from wiber import threads
-from wiber.connection import Answer, Connection, NodeFailed
-from wiber.contact import Contact
+from wiber.connections.connection import Answer, Connection, NodeFailed
 from wiber.testing import make_job, running
+from wiber.workers.contact import Contact
 
 APP = """
 import asyncio, logging, os, sys, wiber
@@ -203,7 +203,7 @@ def test_only_a_caught_step_that_runs_again_is_warned_of(
 
 @pytest.mark.parametrize("cause", ["cancel", "max_run", "to_thread"])
 def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    monkeypatch.setattr("wiber.workers.lease._STOP_SECONDS", 0.1)
     queue, release = wiber.Queue(new_queue, ack_timeout=2, max_deliveries=1), threading.Event()
 
     def handle(job: wiber.Job) -> object:
@@ -293,6 +293,6 @@ def test_a_worker_confirms_a_job_after_a_suspend(queue: wiber.Queue, monkeypatch
 
     monkeypatch.setattr(Connection, "ask", note_verb)
     monkeypatch.setattr(Contact, "confirm", take_after_suspend)
-    monkeypatch.setattr("wiber.contact._wall_clock", lambda: time.time() + sum(suspends), raising=False)
+    monkeypatch.setattr("wiber.workers.contact._wall_clock", lambda: time.time() + sum(suspends), raising=False)
     with wiber.Worker(queue, lambda _: b"EXTEND" in verbs):
         assert queue.enqueue().result(PATIENCE)

@@ -16,7 +16,7 @@ def cluster(log_format: int, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> N
     nodes.start()
     nodes.ask("PUB t x")
     client = wiber.Client(nodes.addresses)
-    monkeypatch.setattr("wiber.steering.default_client", lambda: client)
+    monkeypatch.setattr("wiber.jobs.steering.default_client", lambda: client)
     return nodes
 
 
@@ -211,6 +211,6 @@ def test_a_worker_stops_although_its_join_swallows_a_cancellation(monkeypatch: p
         await asyncio.sleep(5)
         raise AssertionError("the worker goes on")
 
-    monkeypatch.setattr("wiber.shift.Shift._be_member", join)
+    monkeypatch.setattr("wiber.workers.shift.Shift._be_member", join)
     with wiber.Worker(wiber.Queue("q"), lambda _: None):
         wait_for("the join", lambda: steps)

@@ -14,7 +14,7 @@ import wiber
 from conftest import Start
 from nodes import Nodes, wait_for
 from wiber import testing
-from wiber.notices import warn_once
+from wiber.forms.notices import warn_once
 
 OVERRIDING = """
 import contextlib, os, signal, wiber

@@ -18,7 +18,7 @@ import pytest
 import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
-from wiber.connection import Answer, Connection, NodeFailed
+from wiber.connections.connection import Answer, Connection, NodeFailed
 
 APP = """
 import os, time, wiber
@@ -314,8 +314,8 @@ def test_a_stopped_run_begins_no_step(queue: wiber.Queue, cause: type, monkeypat
         finally:
             seen.append(sys.exc_info()[0])
 
-    monkeypatch.setattr("wiber.lease._SHORT_STOP_SECONDS", PATIENCE)
-    monkeypatch.setattr("wiber.shift._LEAVE_SECONDS", PATIENCE)
+    monkeypatch.setattr("wiber.workers.lease._SHORT_STOP_SECONDS", PATIENCE)
+    monkeypatch.setattr("wiber.workers.shift._LEAVE_SECONDS", PATIENCE)
     with (worker := wiber.Worker(queue, handle)):
         assert wait_for("the handler's end", lambda: seen) == [cause]
     assert len(job.steps()) == (cause is not wiber.JobCancelled)

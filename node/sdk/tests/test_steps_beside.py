@@ -76,7 +76,7 @@ def test_a_list_of_children_cannot_wait() -> None:
 def test_a_step_that_holds_up_a_sleep_is_reported(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wiber.passage._HELD_UP_SECONDS", 0.01)
+    monkeypatch.setattr("wiber.jobs.passage._HELD_UP_SECONDS", 0.01)
 
     async def handle(job: wiber.Job) -> None:
         reply = asyncio.ensure_future(job.await_signal("reply"))

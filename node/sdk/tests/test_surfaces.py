@@ -2,6 +2,8 @@
 history.
 """
 
+import importlib
+import pickle
 import re
 import shutil
 import subprocess
@@ -13,6 +15,7 @@ import griffe
 import pytest
 import surface_rust
 import surface_typescript
+import wiber
 from nodes import ROOT, SDK
 
 RELEASE = re.findall(r'^releases=".*?(\w+)"', (ROOT / "config/dev/trials.sh").read_text(), re.MULTILINE)[0]
@@ -30,18 +33,34 @@ ALLOWED = (
 _PYTHON_ENTRIES = "", "outbox", "django", "testing", "fixtures"
 
 
+def _final_path(module: Any, path: str) -> str:
+    """Returns where the object that programs know as `path` is defined now, or `path` if there is no such object."""
+    try:
+        return str(module[path.removeprefix("wiber.")].canonical_path)
+    except (KeyError, griffe.AliasResolutionError):
+        return path
+
+
+def _keeps_base(found: griffe.Breakage, new: Any) -> bool:
+    """Returns whether a base class that griffe misses has only moved to another module, or further up."""
+    changed: Any = found.obj
+    return found.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
+        _final_path(new, base.canonical_path) in [of.path for of in changed.mro()] for base in found.old_value
+    )
+
+
 def python_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
-    """Yields the breaking changes in the Python library. Moving a public object to another module counts as
-    breaking, because programs and pickles refer to the defining module.
+    """Yields the breaking changes in the Python library. A public object must stay reachable through the module that
+    defined it, because programs and pickles refer to that module.
     """
     old, new = (griffe.load("wiber", search_paths=[root / "node/sdk/python"]) for root in (old_root, new_root))
     entries = [old[name] if name else old for name in _PYTHON_ENTRIES if not name or name in old.members]
     public: list[Any] = [of for entry in entries for of in entry.members.values() if of.is_public and not of.is_module]
     public += [base for of in public if of.is_class for base in of.mro()]
-    paths = tuple(f"{path}." for of in public for path in (of.path, of.canonical_path))
+    paths = {f"{path}." for of in public for path in (of.path, of.canonical_path, _final_path(new, of.canonical_path))}
     for found in griffe.find_breaking_changes(old, new):
         is_public = any(f"{found.obj.path}.".startswith(of) or of.startswith(f"{found.obj.path}.") for of in paths)
-        if is_public and found.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE:
+        if is_public and found.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE and not _keeps_base(found, new):
             yield f"{found.obj.path}: {found.kind.value}"
     for before in (of for of in public if "dataclass" in of.labels):
         now = new[before.parent.path.removeprefix("wiber.")] if before.parent is not old else new
@@ -105,3 +124,35 @@ def test_the_comparison_finds_breaks(breaks: Breaks, released: Path, tmp_path: P
         file.write_text(file.read_text().replace(old, new))
     found = "\n".join(breaks(released, tmp_path))
     assert [word for *_, word in _BROKEN[breaks] if word not in found] == [], found
+
+
+def test_the_comparison_finds_breaks_in_moved_python_modules(released: Path, tmp_path: Path) -> None:
+    package = shutil.copytree(SDK / "python", tmp_path / "node/sdk/python") / "wiber"
+    for name, old, new in [
+        ("jobs/handle.py", "*, kill: bool", "*, force: bool"),
+        ("forms/errors.py", "class Denied(Refused)", "class Denied(WiberError)"),
+    ]:
+        (package / name).write_text((package / name).read_text().replace(old, new))
+    found = "\n".join(python_breaks(released, tmp_path))
+    assert "acancel" in found and "Denied: Base class" in found, found
+
+
+def test_each_released_python_module_keeps_its_names(released: Path) -> None:
+    package: Any = griffe.load("wiber", search_paths=[released / "node/sdk/python"])
+    # Django's modules need a configured Django, and `__main__` has no names for programs.
+    modules = [of for of in package.modules.values() if of.name not in ("django", "__main__")]
+    missing = []
+    for before in [*modules, *package["outbox"].modules.values()]:
+        now = importlib.import_module(before.path)
+        for name, member in before.members.items():
+            if member.is_alias or name.startswith("_") or not member.runtime or name in ("P", "T"):
+                continue
+            if not hasattr(now, name) or (member.is_class and getattr(now, name).__module__ != before.path):
+                missing.append(member.path)
+    assert not missing
+
+
+def test_a_pickle_names_the_released_module() -> None:
+    released_pickle = b"cwiber.errors\nJobFailed\np0\n(Vdead\np1\ntp2\nRp3\n."
+    assert type(pickle.loads(released_pickle)) is wiber.JobFailed
+    assert pickle.dumps(wiber.JobFailed("dead"), protocol=0) == released_pickle

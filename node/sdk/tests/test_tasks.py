@@ -325,7 +325,7 @@ def test_the_fixtures_reach_no_other_cluster(
     queue = wiber.Queue(new_queue, client=wiber.Client(shared_node.addresses))
     task = queue.task(lambda: "ran")
     task.enqueue()
-    monkeypatch.setattr("wiber.runner.DECLARED", {task.name: task})
+    monkeypatch.setattr("wiber.workers.runner.DECLARED", {task.name: task})
     request.getfixturevalue("wiber_workers")
     assert task.enqueue().result(PATIENCE) == "ran"
     assert [job["state"] for job in shared_node.jobs(new_queue)["jobs"]] == ["waiting"]
@@ -350,7 +350,7 @@ def test_an_operators_setting_stays_until_the_code_changes(log_format: int, node
 def test_a_batch_with_ids_declares_a_deleted_queue_again(
     new_queue: str, shared_node: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wiber.cluster._QUEUE_RECHECK_SECONDS", 600)
+    monkeypatch.setattr("wiber.connections.cluster._QUEUE_RECHECK_SECONDS", 600)
     queue = wiber.Queue(new_queue)
 
     def store(*ids: str) -> list[wiber.Published]:

@@ -15,14 +15,14 @@ import wiber
 from conftest import Program, Start
 from nodes import PATIENCE, Nodes, wait_for
 from wiber import threads
-from wiber.turns import Turns
+from wiber.workers.turns import Turns
 
 APP = """
 import asyncio, ctypes, logging, os, re, resource, signal, sys, time, wiber
 logging.basicConfig(stream=sys.stdout, level="INFO", format="%(message)s")
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 queue, kept = wiber.Queue(os.environ["QUEUE"], max_deliveries=1), []
-wiber.shift._LEAVE_SECONDS = 600  # A stalled node must not cost an attempt.
+wiber.workers.shift._LEAVE_SECONDS = 600  # A stalled node must not cost an attempt.
 
 def say(*words):
     os.write(1, " ".join(map(str, words)).encode() + b"\\n")
@@ -55,7 +55,7 @@ wiber.run(wiber.Worker(queue, concurrency=2), grace=0)
 sys.exit(7)
 """
 SLOW_CHILD = """
-wiber.processes._EXIT_SECONDS = 600
+wiber.workers.processes._EXIT_SECONDS = 600
 if os.environ.setdefault("PARENT", str(os.getpid())) != str(os.getpid()):
     say("importing")
     time.sleep(600)
@@ -68,7 +68,7 @@ SECOND_QUEUE = """
 wiber.Queue(queue.name + "b", max_deliveries=1).task(run.function, name="run")
 """
 SLOW_TASKS = """
-wiber.lease._STOP_SECONDS = 0.1
+wiber.workers.lease._STOP_SECONDS = 0.1
 queue.task(run.function, name="limited", max_run=1)
 queue.task(linger.function, name="awaiting", max_run=1)
 """
@@ -314,7 +314,7 @@ def test_reload_names_the_cause_of_a_crash(start: Start, tmp_path: Path) -> None
 
 
 def test_a_stuck_handler_keeps_its_key_but_not_its_place(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    monkeypatch.setattr("wiber.workers.lease._STOP_SECONDS", 0.1)
     queue, release = wiber.Queue(new_queue, order="key", max_deliveries=1), threading.Event()
     stuck, look = queue.task(lambda: release.wait(), name="stuck", max_run=0.1), queue.task(lambda: release.is_set())
     jobs = [task.options(key=key).enqueue() for task, key in [(stuck, "a"), (look, "a"), (look, "b")]]
@@ -331,7 +331,7 @@ def test_a_stuck_handler_keeps_its_key_but_not_its_place(new_queue: str, monkeyp
 
 
 def test_without_an_order_a_stuck_handler_fails_at_once(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    monkeypatch.setattr("wiber.workers.lease._STOP_SECONDS", 0.1)
     queue, release = wiber.Queue(new_queue, max_deliveries=1), threading.Event()
     with wiber.Worker(queue, lambda _: release.wait(), max_run=0.1), pytest.raises(wiber.JobFailed, match="more than"):
         queue.enqueue(key="a").result(PATIENCE)
@@ -358,7 +358,7 @@ def test_a_worker_goes_on_whatever_a_handler_does_to_its_loop(new_queue: str) ->
 
 
 def test_a_worker_whose_loop_stays_blocked_ends(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.5)
+    monkeypatch.setattr("wiber.workers.lease._STOP_SECONDS", 0.5)
     queue, release = wiber.Queue(new_queue, max_deliveries=1), threading.Event()
 
     async def handle(_: wiber.Job) -> None:
@@ -409,7 +409,7 @@ def test_a_queue_of_short_jobs_gets_its_whole_limit_back_in_one_join(monkeypatch
     async def limit(pause: float, settings: dict[str, int]) -> int:
         turns = Turns(lambda: 1)
         for now in 10, 10 + pause:
-            monkeypatch.setattr("wiber.turns.threads", SimpleNamespace(now=lambda now=now: now))
+            monkeypatch.setattr("wiber.workers.turns.threads", SimpleNamespace(now=lambda now=now: now))
             turns.note_free_child()
         return turns.limit(4, set(), settings)
 

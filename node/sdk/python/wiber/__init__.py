@@ -4,10 +4,8 @@ Each method that talks to the cluster has two forms: `enqueue` blocks, and `aenq
 `timedelta`.
 """
 
-from . import outbox
-from .children import Child, Children
-from .client import Client, Published, default_client
-from .errors import (
+from . import outbox, released
+from .forms.errors import (
     Conflict,
     Defer,
     Denied,
@@ -31,18 +29,21 @@ from .errors import (
     WiberError,
     WorkerStopped,
 )
-from .handle import JobHandle
-from .job import Job, current_job
-from .message import JobOptions, Message, Record
-from .middleware import Middleware, NewJob, use
-from .people import conversation, user_token
-from .queues import Queue
-from .records import Attempt, JobRecord, JobSummary, Steered, StepRecord
-from .runner import run
-from .schedules import Schedule, ScheduleRun
-from .subscription import Subscription
-from .tasks import AsyncTask, Task, TaskCall, TaskOptions
-from .worker import Worker, WorkerOptions
+from .forms.message import JobOptions, Message, Record
+from .forms.records import Attempt, JobRecord, JobSummary, Steered, StepRecord
+from .jobs.children import Child, Children
+from .jobs.handle import JobHandle
+from .jobs.job import Job, current_job
+from .jobs.middleware import Middleware, NewJob, use
+from .jobs.schedules import Schedule, ScheduleRun
+from .messages.client import Client, Published, default_client
+from .messages.people import conversation, user_token
+from .messages.subscription import Subscription
+from .released import *
+from .workers.queues import Queue
+from .workers.runner import run
+from .workers.tasks import AsyncTask, Task, TaskCall, TaskOptions
+from .workers.worker import Worker, WorkerOptions
 
 __all__ = [
     "AsyncTask",
@@ -101,3 +102,5 @@ __all__ = [
     "use",
     "user_token",
 ]
+
+released.keep_old_paths()

@@ -16,14 +16,14 @@ from pathlib import Path
 from typing import Any
 
 from . import reload
-from .child import end_with_parent
-from .cluster import log
-from .errors import WiberError
-from .processes import Load, Pool
-from .queues import Queue
-from .runner import NO_WORKER, declared_workers, serve
-from .tasks import Task
-from .worker import Worker, WorkerOptions
+from .connections.cluster import log
+from .forms.errors import WiberError
+from .workers.child import end_with_parent
+from .workers.processes import Load, Pool
+from .workers.queues import Queue
+from .workers.runner import NO_WORKER, declared_workers, serve
+from .workers.tasks import Task
+from .workers.worker import Worker, WorkerOptions
 
 _RELOAD_GRACE_SECONDS = 1
 #: With a grace time, the program's threads and `atexit` functions have so long at its exit.

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from .runner import declared_workers
 from .testing import Captured, Cluster, capture, temporary_cluster
+from .workers.runner import declared_workers
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 
-from .processes import cause_of
+from .workers.processes import cause_of
 
 #: In the child, it has the id of the watching process.
 VARIABLE = "WIBER_RELOADER"

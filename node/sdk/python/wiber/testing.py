@@ -18,17 +18,17 @@ from dataclasses import dataclass, field
 from typing import Any, NoReturn, cast
 from unittest import mock
 
-from . import calls
-from . import client as clients
-from . import cluster as clusters
-from .access import Access
-from .client import VARIABLES, Client, default_client
-from .errors import JobCancelled, JobLost, Reject, WiberError
-from .job import CURRENT, Job
-from .message import JOB_NAME, TYPE, Message, decoded, encoded, new_id, notes_of, type_of
-from .step_requests import Find, ReadChildren, Report, StepRequest, Write
-from .step_values import document_of, dump_by_class, value_of
-from .tasks import Task
+from .connections import cluster as clusters
+from .connections.access import Access
+from .forms import calls
+from .forms.errors import JobCancelled, JobLost, Reject, WiberError
+from .forms.message import JOB_NAME, TYPE, Message, decoded, encoded, new_id, notes_of, type_of
+from .jobs.job import CURRENT, Job
+from .jobs.step_requests import Find, ReadChildren, Report, StepRequest, Write
+from .jobs.step_values import document_of, dump_by_class, value_of
+from .messages import client as clients
+from .messages.client import VARIABLES, Client, default_client
+from .workers.tasks import Task
 
 
 @dataclass(frozen=True)

@@ -14,10 +14,10 @@ from django.db import close_old_connections, connections, reset_queries, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.models.signals import post_migrate
 
-from .. import middleware
-from ..job import Job
+from ..jobs import middleware
+from ..jobs.job import Job
+from ..jobs.outbox.drivers import NOW_MS
 from ..outbox import create_table
-from ..outbox.drivers import NOW_MS
 from .options import HAS_TASKS, entries
 
 

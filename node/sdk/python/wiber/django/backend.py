@@ -10,9 +10,9 @@ from urllib.parse import unquote
 
 from django.db import connections
 
-from ..errors import InvalidData, UnknownTask
-from ..message import JOB_NAME, Message, decoded
-from ..outbox.drivers import database_of
+from ..forms.errors import InvalidData, UnknownTask
+from ..forms.message import JOB_NAME, Message, decoded
+from ..jobs.outbox.drivers import database_of
 from ..outbox.table import WAITING
 from .api import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, signals
 from .options import Entry, entries

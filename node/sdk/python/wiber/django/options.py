@@ -17,11 +17,11 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ..client import Client
-from ..errors import seconds
-from ..message import refuse_others
-from ..outbox.drivers import checked
-from ..queues import Queue
+from ..forms.errors import seconds
+from ..forms.message import refuse_others
+from ..jobs.outbox.drivers import checked
+from ..messages.client import Client
+from ..workers.queues import Queue
 
 _OPTIONS = frozenset({"CLIENT", "QUEUES", "OUTBOX", "OUTBOX_KEEP"})
 HAS_TASKS = django.VERSION >= (6,) or bool(

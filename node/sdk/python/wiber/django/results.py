@@ -13,8 +13,8 @@ from django.apps import apps
 from django.conf import settings
 from django.utils import timezone
 
-from ..errors import InvalidData, UnknownTask
-from ..message import printable
+from ..forms.errors import InvalidData, UnknownTask
+from ..forms.message import printable
 from .api import InvalidTask, base, normalize_json
 
 AnyTask: TypeAlias = "base.Task[..., Any]"

@@ -14,10 +14,11 @@ from django.db import connections
 from django.urls import get_resolver
 from django.utils.module_loading import module_has_submodule
 
-from .. import command, middleware
-from ..job import Job
+from .. import command
+from ..jobs import middleware
+from ..jobs.job import Job
 from ..outbox import Relay
-from ..worker import Worker
+from ..workers.worker import Worker
 from .options import HAS_TASKS, entries
 
 

@@ -14,11 +14,11 @@ from typing import Any
 
 from asgiref.sync import async_to_sync
 
-from .. import middleware
-from ..cluster import log
-from ..errors import InvalidData, UnknownTask, WiberError
-from ..job import Job
-from ..worker import Worker
+from ..connections.cluster import log
+from ..forms.errors import InvalidData, UnknownTask, WiberError
+from ..jobs import middleware
+from ..jobs.job import Job
+from ..workers.worker import Worker
 from .api import base, normalize_json, signals
 from .backend import NAMED_QUEUES, Backend, backends
 from .results import AnyResult, find_task, now_ms, result_of

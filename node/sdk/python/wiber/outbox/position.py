@@ -15,9 +15,9 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ..cluster import Cluster, Request, no_older_form
-from ..errors import Denied, OutcomeUnknown, Refused, WiberError
-from ..message import RESULT_TTL, line, required
+from ..connections.cluster import Cluster, Request, no_older_form
+from ..forms.errors import Denied, OutcomeUnknown, Refused, WiberError
+from ..forms.message import RESULT_TTL, line, required
 
 TOPIC = "wiber.outbox"
 _DELAY = re.compile(r" --delay (\d+)")

@@ -11,15 +11,17 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
-from .. import threads, tracing
-from ..client import Client, default_client
-from ..cluster import DENIED_SECONDS
-from ..errors import Denied, Refused, Seconds, WiberError, seconds
-from ..message import MAX_BATCH
-from ..threads import blocking
-from .drivers import RELAYING, Database, database_of
+from ..connections import threads
+from ..connections.cluster import DENIED_SECONDS
+from ..connections.threads import blocking
+from ..forms import tracing
+from ..forms.errors import Denied, Refused, Seconds, WiberError, seconds
+from ..forms.message import MAX_BATCH
+from ..jobs.outbox.drivers import RELAYING, Database, database_of
+from ..jobs.outbox.reports import Reports, log
+from ..messages.client import Client, default_client
+from ..workers.runner import UNSTARTED
 from .position import Listed, Position, Row
-from .reports import Reports, log
 from .table import WAITING, first_state
 
 if TYPE_CHECKING:
@@ -32,8 +34,6 @@ _CHECK_SECONDS, _PAUSE_SECONDS, _STOP_SECONDS = 5, 1, 5
 _BEHIND_MS = 30_000
 #: No repeat mends these refusals. After any other one, the row's queue waits.
 _PERMANENT = re.compile(r"too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch")
-#: The relays that the program has not started itself. They run beside its workers.
-UNSTARTED: set[Relay] = set()
 
 
 class _OtherCluster(WiberError):

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 
-from ..client import Client, default_client
-from ..threads import blocking
-from .drivers import NOW_MS, Database, Dialect, checked, database_of
+from ..connections.threads import blocking
+from ..jobs.outbox.drivers import NOW_MS, Database, Dialect, checked, database_of
+from ..messages.client import Client, default_client
 
 WAITING = "relayed_ms is null and error is null"
 

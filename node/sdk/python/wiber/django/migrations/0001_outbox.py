@@ -6,8 +6,8 @@ from typing import Any
 
 from django.db import migrations
 
+from wiber.jobs.outbox.drivers import NOW_MS
 from wiber.outbox import schema
-from wiber.outbox.drivers import NOW_MS
 
 
 def create(apps: Any, editor: Any) -> None:

@@ -1,0 +1,56 @@
+"""Collects the messages that are committed when a job or a step ends.
+
+Refuses a message that would make that commit exceed the size limits.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ..forms.errors import TooLarge
+from ..forms.message import MAX_BATCH, Message
+
+_MIB = 1 << 20
+
+
+class Limits(NamedTuple):
+    """The limits of a cluster. An older node does not report them, so the highest possible values are assumed."""
+
+    messages: int = MAX_BATCH
+    message_bytes: int = 8 * _MIB
+
+    def check(self, body: bytes, what: str) -> None:
+        if len(body) > self.message_bytes:
+            sizes = f"has {len(body)} bytes, and at most {self.message_bytes} fit"
+            raise TooLarge(f"too_large: {what} {sizes}; store the data elsewhere, and pass its name")
+
+
+def _content_bytes(message: Message) -> int:
+    """Returns the size of a message as a node counts it, which includes a header for `max_deliveries`."""
+    key, limit = message._given.get("key"), message._given.get("max_deliveries")
+    texts = [*message.headers, *message.headers.values(), message.id, key, limit and f"job-max-deliveries{limit}"]
+    return len(message.body) + sum(len(str(text).encode()) for text in texts if text is not None)
+
+
+class Batch:
+    def __init__(self, limits: Limits, what: str) -> None:
+        self.messages: list[Message] = []
+        self._limits, self._what, self._bytes = limits, what, 0
+
+    def add(self, *messages: Message) -> None:
+        """Adds all of the messages, or none."""
+        for message in messages:
+            self._limits.check(message.body, f"a message to {message.topic}")
+        if len(self.messages) + len(messages) > self._limits.messages:
+            raise self._full(f"{self._limits.messages} messages")
+        self.reserve(sum(map(_content_bytes, messages)))
+        self.messages += messages
+
+    def reserve(self, size: int) -> None:
+        if self._bytes + size > (limit := _MIB + max(self._limits.message_bytes, _MIB)):
+            raise self._full(f"{limit} bytes")
+        self._bytes += size
+
+    def _full(self, limit: str) -> TooLarge:
+        advice = "for more jobs, use job.join(name, messages, wait=False)"
+        return TooLarge(f"too_large: {self._what} is one commit of at most {limit}; {advice}")

@@ -1,0 +1,242 @@
+"""A producer's handle to a job. With it, the producer can read the job's details and result, and retry or cancel
+the job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Generic
+from urllib.parse import quote
+
+from ..connections import threads
+from ..connections.cluster import no_older_form
+from ..connections.threads import blocking, on_loop
+from ..forms.errors import Denied, Refused, ResultMissing, Seconds, seconds
+from ..forms.message import escaped, label, line
+from ..forms.notices import warn_once
+from ..forms.records import (
+    JobFields,
+    JobRecord,
+    JobRef,
+    State,
+    StepRecord,
+    outcome_of,
+    record_of,
+    result_type_of,
+    step_of,
+)
+from ..messages import compat
+from ..messages.client import Client
+from .children import Children
+from .step_values import dump_by_class
+
+__all__ = ["JobHandle", "State"]
+_MAX_SIGNAL_BYTES = 256 << 10
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    from .steps import Step
+
+    T_co = TypeVar("T_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    T_co = TypeVar("T_co", covariant=True)
+
+
+class JobHandle(Generic[T_co]):
+    """Refers to a job. Another program can get a handle for the same job with `Queue.job(id)`."""
+
+    #: The step that has enqueued the job, and stores it.
+    _step: Step | None = None
+
+    def __init__(
+        self,
+        client: Client,
+        queue: str,
+        id: str,
+        offset: int | None = None,
+        cluster: str = "",
+        serial: int | None = None,
+        duplicate: bool = False,
+    ) -> None:
+        self.queue, self.id = queue, id
+        #: Whether the enqueue has stored nothing, because this job already had the id or the unique name.
+        self.duplicate = duplicate
+        self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
+        #: The job is a row of an outbox, so the cluster may not have it yet.
+        self._is_in_outbox = False
+        self._rebuild: Callable[[Any, str | None], T_co] = lambda value, _: value
+
+    @on_loop
+    async def aget(self) -> JobRecord | None:
+        """Returns the job's details, or `None` if the cluster does not know the job or has deleted it."""
+        job = await self._ask("")
+        return record_of(job) if job else None
+
+    get = blocking(aget)
+
+    @on_loop
+    async def astate(self) -> State | None:
+        """Returns the job's state, or `None` if the cluster does not know the job or has deleted it.
+
+        A sleeping job counts as "retrying" here. The details from `get` say "sleeping".
+        """
+        cluster = self._client._cluster
+        job = await (self._ask("") if await cluster.has_records() else compat.look(cluster, self._job))
+        return "retrying" if job.get("state") == "sleeping" else job.get("state")
+
+    state = blocking(astate)
+
+    async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
+        """Waits for the job to end, and returns its handler's return value. With `ahead`, the wait can begin before
+        the job is enqueued.
+
+        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. Raises `TimedOut` after `timeout`.
+        """
+        return self._rebuild(*await self._result(timeout, ahead))
+
+    def result(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
+        """Waits for the job to end, and returns its handler's return value. With `ahead`, the wait can begin before
+        the job is enqueued.
+
+        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. Raises `TimedOut` after `timeout`.
+        """
+        if asyncio._get_running_loop():
+            warn_once(f"a wait for a job of {self.queue} blocks the event loop; write `await job.aresult()`")
+        return self._rebuild(*blocking(self._result)(timeout, ahead))
+
+    @on_loop
+    async def _result(self, timeout: Seconds | None, ahead: bool) -> tuple[Any, str | None]:
+        self._check_stored()
+        cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
+        ahead = ahead or (self._is_in_outbox and self._job.serial is None)
+
+        def left() -> float | None:
+            return until and max(until - threads.now(), 0)
+
+        while True:
+            try:
+                if not cluster.is_older:
+                    return self._outcome(await cluster.waits.ended(self._job, ahead, left()))
+            except Refused as error:
+                if error.code not in ("unknown", "needs_upgrade"):
+                    raise
+            if (job := await compat.poll(cluster, self._job, ahead, left())) is not None:
+                return self._outcome(job)
+
+    @on_loop
+    async def aretry(self) -> bool:
+        """Starts a delayed or retrying job immediately, or runs a dead job again. Returns whether the job was
+        affected.
+        """
+        if not await self._client._cluster.has_records(asks_again=True):
+            return await compat.retry(self._client._cluster, self._job)
+        return bool((await self._ask(" --retry")).get("count"))
+
+    retry = blocking(aretry)
+
+    @on_loop
+    async def acancel(self, *, kill: bool = False) -> bool:
+        """Cancels the job, even if it is delayed or running. Returns whether the job is now cancelled.
+
+        With `kill`, a worker that uses `--processes` kills the handler's process. This also works if the job was
+        cancelled earlier.
+        """
+        if kill:
+            return (await self._ask(" --cancel --kill")).get("state") == "cancelled"
+        if not await self._client._cluster.has_records(asks_again=True):
+            return await compat.cancel(self._client._cluster, self._job)
+        try:
+            steered = await self._ask(" --cancel")
+        except Denied as error:
+            # The user lacks the right to cancel jobs. Try the older commands: they can cancel a plain delayed message
+            # with only the `publish` and `subscribe` rights.
+            try:
+                return await compat.cancel(self._client._cluster, copy.copy(self._job))
+            except Denied:
+                raise error from None
+        return bool(steered.get("count")) or steered.get("state") == "cancelled"
+
+    cancel = blocking(acancel)
+
+    async def asignal(self, name: str, data: Any = None) -> None:
+        """Sends a signal that ends the job's `wait` of this name. The wait need not have begun yet. `data` is JSON,
+        a dataclass or a model.
+
+        Raises `Refused` if the job is unknown or has ended, if the wait has timed out, or if this signal was
+        already sent with other data.
+        """
+        kind, body = dump_by_class("the data of a signal", data)
+        if len(body) > _MAX_SIGNAL_BYTES:
+            raise Refused("too_large: a signal has at most 256 KiB; store the data elsewhere, and send its name")
+        options = {} if data is None else {"type": kind, "data": quote(body) or None}
+        if not await self._ask_steps("SIGNAL", name=escaped(label(name, "a signal's name"), "a name"), **options):
+            raise Refused(f"signal_refused the job {self.id} of {self.queue} is unknown, or not stored yet")
+
+    signal = blocking(asignal)
+
+    async def asteps(self) -> list[StepRecord]:
+        """Returns the job's steps, waits and joins with their values. An unknown job has none."""
+        steps, position = list[StepRecord](), 0
+        while position is not None and (page := await self._ask_steps("STEPS", **{"from": position})):
+            steps += map(step_of, page["steps"])
+            position = page["next"]
+        return steps
+
+    steps = blocking(asteps)
+
+    async def achildren(self, join: str) -> Children | None:
+        """Returns the child jobs of the job's `join` step with this name, or `None` if there is no such step."""
+        name = escaped(label(join, "a join's name"), "a name")
+
+        async def read(position: int) -> Any:
+            if page := await self._ask_steps("CHILDREN", join=name, **{"from": position}):
+                return page
+            raise ResultMissing(f"the job {self.id} of {self.queue} was deleted, and with it the list of its children")
+
+        first = await self._ask_steps("CHILDREN", join=name, limit=1)
+        return Children(first["counts"], read) if first else None
+
+    children = blocking(achildren)
+
+    @on_loop
+    async def _ask_steps(self, verb: str, **options: object) -> Any:
+        return await self._document(
+            lambda cluster: line(verb, self._job.words(cluster, "--id "), **options), changes=verb == "SIGNAL"
+        )
+
+    def _check_stored(self) -> None:
+        if self._step:
+            self._step.check_stored()
+
+    async def _document(self, command: Callable[[str], bytes], changes: bool) -> Any:
+        self._check_stored()
+        try:
+            answer = await self._client._cluster.ask(command, changes=changes, reads=not changes, older=no_older_form)
+        except Refused as error:
+            if error.code != "no_group":
+                raise
+            return None
+        return answer.document
+
+    async def _ask(self, steering: str) -> JobFields:
+        found = await self._document(lambda cluster: line("JOB", self._job.words(cluster) + steering), bool(steering))
+        job: JobFields = found or {}
+        self._pin_to(job)
+        return job
+
+    def _pin_to(self, job: JobFields) -> None:
+        """Pins the handle to this job, even if a later job reuses its id."""
+        if "serial" in job:
+            self._job = JobRef(self.queue, self.id, self._client._cluster.id, job["serial"], job.get("offset"))
+
+    def _outcome(self, job: JobFields) -> tuple[Any, str | None]:
+        self._pin_to(job)
+        return outcome_of(f"the job {self.id} of {self.queue}", job), result_type_of(job)
+
+    def __repr__(self) -> str:
+        return f"<JobHandle {self.queue} {self.id}>"
