@@ -125,7 +125,63 @@ upgrade() {
   begin
   need_rust
   for release in ${*:-$releases}; do upgrade_from "$release"; done
+  if [[ " ${*:-$releases} " == *" ${releases##* } "* ]]; then test_as_released "${releases##* }"; fi
   finish
+}
+
+# test_as_released COMMIT: runs the commit's unchanged library tests against today's libraries and nodes.
+test_as_released() {
+  local sdk=$root/target/upgrade/tests-$1/node/sdk
+  need_npm
+  need_django
+  need_library_tools
+  [ "$binaries" != "$programs" ] || build_programs
+  step driver "Building the Rust library's driver" cargo build $locked --example scenario-driver
+  step "tests-$1" "Combining the library tests of $1 with today's libraries" unpack_released_tests "$1" "$sdk"
+  step "typescript-$1" "Running the TypeScript tests of $1" released_typescript_tests "$sdk"
+  step "python-$1" "Running the Python tests of $1" released_python_tests "$sdk" --numprocesses 5
+  step "django-$1" "Running the Django tests of $1" released_django_tests "$sdk"
+}
+
+# unpack_released_tests COMMIT SDK: makes SDK a `node/sdk` with the commit's tests, and with today's libraries and tools.
+unpack_released_tests() {
+  local tree=${2%/node/sdk}
+  rm -rf "$tree" && mkdir -p "$2/node_modules" "$2/typescript" &&
+    git archive "$1" node/sdk/tests node/sdk/package.json node/sdk/tsconfig.json docs | tar -xf - -C "$tree" &&
+    cp -R node/sdk/python "$2" &&
+    cp -R node/sdk/typescript/{src,package.json,tsconfig.json} "$2/typescript" &&
+    ln -s "$root"/node/sdk/node_modules/{*,.bin} "$2/node_modules" &&
+    ln -sfn ../typescript "$2/node_modules/wiber" &&
+    python3 -m compileall -q "$2/python/wiber" &&
+    (cd "$tree" && build_typescript)
+}
+
+# excused LANGUAGE: prints the excused tests of that language, one on each line.
+excused() { sed -n "s/^$1 //p" "$root/config/dev/excused-tests.txt"; }
+
+released_typescript_tests() {
+  local titles
+  titles=$(excused typescript | sed 's/[][\\.*+?^$(){}|/]/\\&/g' | paste -sd '|' -)
+  # Node 20 has no option that skips a test, so the pattern matches every other title. It must not match the name of the
+  # root of all tests, because newer versions would then run everything.
+  (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-name-pattern "^(?!($titles|<root>)\$)" "${@:2}" node/sdk/build/*.test.mjs)
+}
+
+# Two files are no tests of the libraries: `test_manual.py` installs the release's packages by its manual, and
+# `test_surfaces.py` reads the sources of the release before it.
+released_python_tests() {
+  released_pytest "$1" tests --ignore=tests/test_{manual,surfaces,django}.py "${@:2}"
+}
+
+# With WIBER_FRAMEWORKS, these tests take the library from its folder. The guides need packages, like the manual.
+released_django_tests() { WIBER_FRAMEWORKS=1 released_pytest "$1" tests/test_django.py -k "not guide"; }
+
+# released_pytest SDK ARGS
+released_pytest() {
+  local skipped
+  skipped=$(excused python | sed 's|^|--deselect=tests/|')
+  (cd "$1" && WIBER_BINARIES=$binaries WIBER_DRIVER=$programs/examples/scenario-driver \
+    pytest --quiet -p no:cacheprovider --rootdir . $skipped "${@:2}")
 }
 
 upgrade_from() {
