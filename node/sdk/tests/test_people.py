@@ -69,6 +69,7 @@ def test_all_three_sign_the_same_claims_and_no_claim_replaces_the_user(tmp_path:
 
 def test_a_token_that_no_gateway_would_take_is_not_signed() -> None:
     wrong = [("", SECRET, 1), ("ada", "short", 1), ("ada", f"{SECRET}\nshort", 1), ("ada", SECRET, 0)]
+    wrong.append(("ada", f"{SECRET}\n{SECRET}", 1))
     assert not any(in_typescript("userToken", [[user, secret, {"ttlMs": ttl}] for user, secret, ttl in wrong]))
     for user, secret, ttl in wrong:
         with pytest.raises(ValueError, match=r"name|secret|ttl"):

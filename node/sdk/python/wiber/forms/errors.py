@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Literal
-
-if TYPE_CHECKING:
-    from .enqueued import EnqueuedJob
+from typing import Any, Literal
 
 Seconds = float | timedelta
 
@@ -26,7 +23,7 @@ class WiberError(Exception):
     """The base of all errors."""
 
     #: After `enqueue_many`, the `JobHandle` of each job that was stored before the error.
-    enqueued: Sequence[EnqueuedJob] = ()
+    enqueued: Sequence[Any] = ()
     #: Whether a handler that lets it pass is dead, because another attempt would be in vain or would repeat a step.
     _is_final = False
     #: For the error of a child, the join that a retry of the parent must mend.

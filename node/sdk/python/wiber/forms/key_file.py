@@ -133,7 +133,11 @@ def _first_secret(text: str) -> str:
             raise ValueError(f"line {at + 1} of the secret {fault}")
     if not secrets:
         raise ValueError("found no secret, and comments and public keys cannot sign: use `openssl rand -hex 32`")
-    return secrets[0][1]
+    (_, first), *others = secrets
+    for at, line in others:
+        if line == first:
+            raise ValueError(f"line {at + 1} of the secret repeats the first one: remove it, or make a new secret")
+    return first
 
 
 def _fault(line: str) -> str | None:

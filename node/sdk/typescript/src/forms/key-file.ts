@@ -140,6 +140,8 @@ function firstSecret(text: string): string {
         `${doubt}: correct or remove it. If the whole line is a secret, put the line \`${MARK}\` above it`,
       );
   }
+  const repeat = secrets.slice(1).find(([, line]) => line === secrets[0]?.[1]);
+  if (repeat) throw refusal(repeat[0], "repeats the first one: remove it, or make a new secret");
   if (secrets[0]) return secrets[0][1];
   throw new RangeError("found no secret, and comments and public keys cannot sign: use `openssl rand -hex 32`");
 }
