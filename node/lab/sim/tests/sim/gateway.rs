@@ -86,7 +86,7 @@ async fn read_for(reader: &mut Reader, span: Duration) -> Vec<String> {
             Event::Record(record) => found.push(record.text.clone()),
             Event::Notice(notice) if notice.is_stale => found.push("stale".to_owned()),
             Event::Notice(notice) if notice.restart.as_deref() == Some(REWOUND) => {
-                found.push("rewound".to_owned())
+                found.push("rewound".to_owned());
             }
             _ => {}
         }
@@ -118,7 +118,7 @@ async fn publish(cluster: &Cluster, text: &str) {
         .expect("a majority");
 }
 
-fn in_cluster(mutant: Option<Mutant>, what: impl AsyncFn(&Cluster, &Gateway, usize)) {
+fn in_cluster(mutant: Option<Mutant>, what: impl AsyncFn(&Cluster, &Gateway, usize) + Copy) {
     for kind in 0..KINDS {
         let outcome = with_healthy_cluster(kind as u64, 3, async |cluster| {
             set_active_mutant(mutant);

@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 use super::MENDED_FORMAT;
 use crate::{
-    Command, State,
+    Command, Consumer, State,
     jobs::Slot,
     mutant::{self, Mutant},
     sweeps::{EarlierJobs, SweepTask},
@@ -64,7 +64,7 @@ impl State {
             return false;
         }
         let running = (self.consumers.get(&self.queue_group_key(number)).into_iter())
-            .flat_map(|group| group.offsets_at_workers())
+            .flat_map(Consumer::offsets_at_workers)
             .filter(|offset| (jobs.next_offset..jobs.end_offset).contains(offset));
         let mut offsets = Vec::new();
         let mut is_complete = true;

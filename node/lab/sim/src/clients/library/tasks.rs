@@ -267,7 +267,7 @@ impl Program {
                 53..55 => {
                     _ = self
                         .send_topic_change(&wiber_client::TopicChange::purge_with_jobs(TASKS))
-                        .await
+                        .await;
                 }
                 55 => {
                     _ = self

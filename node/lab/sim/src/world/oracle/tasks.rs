@@ -44,6 +44,7 @@ pub(super) struct Tasks {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a job")]
 struct Job {
     id: String,
     /// The ids of its duplicates.
