@@ -30,7 +30,11 @@ class Reader {
   readonly outages: { from: number; to: number }[] = [];
   hasLost = false;
 
-  constructor(rig: Rig, readonly name: string, port: number) {
+  constructor(
+    rig: Rig,
+    readonly name: string,
+    port: number,
+  ) {
     const url = `ws://127.0.0.1:${port}/connection/websocket`;
     this.client = new Centrifuge(url, { token: rig.token(name), websocket: WebSocket });
     this.channel = conversation(name, 'shop');
@@ -64,7 +68,8 @@ class Reader {
 
   #noteState(): void {
     const last = this.outages.at(-1);
-    if (last?.to !== Number.POSITIVE_INFINITY) this.outages.push({ from: performance.now(), to: Number.POSITIVE_INFINITY });
+    if (last?.to !== Number.POSITIVE_INFINITY)
+      this.outages.push({ from: performance.now(), to: Number.POSITIVE_INFINITY });
     else if (this.isSubscribed) last.to = performance.now();
   }
 }
@@ -105,6 +110,11 @@ test('200 users keep the bound through cuts, freezes and slow links', async ({ r
 
   /** Sends each user a message every second for `seconds` after `fault`. Returns how many users were told. */
   const endure = async (what: string, seconds: number, fault: () => unknown, bound_ms = BOUND_MS) => {
+    // The previous fault has driven the users to the first gateway, so let the balancer spread them again.
+    await eventually('the second gateway is healthy', async () => (await health(second)) === 200);
+    await delay(2_000);
+    for (const { client } of readers) client.disconnect();
+    for (const { client } of readers) client.connect();
     await eventually('all users are subscribed', () => readers.every((reader) => reader.isSubscribed));
     const [began, stored] = [performance.now(), new Map<number, number>()];
     const outages = () => readers.filter((reader) => reader.outages.some(({ from }) => from > began)).length;
@@ -128,13 +138,18 @@ test('200 users keep the bound through cuts, freezes and slow links', async ({ r
   const leader = async () => (await rig.leader()).id;
 
   expect(await endure('the leader is frozen', 20, async () => signal(rig, [await leader()], 'SIGSTOP'))).toBe(0);
-  expect(await endure('a gateway is cut from the leader', 20, async () => filter(cut(portsOf([await leader()]))))).toBe(0);
-  expect(await endure('a gateway is cut from all nodes', 20, () => filter(cut(portsOf([...ids]))))).toBeGreaterThan(0);
+  expect(await endure('a gateway is cut from the leader', 20, async () => filter(cut(portsOf([await leader()]))))).toBe(
+    0,
+  );
+  expect(await endure('a gateway is cut from all nodes', 20, () => filter(cut(portsOf([...ids]))))).toBeGreaterThan(50);
   await endure('a gateway reaches only an isolated leader', 20, async () => {
     const alone = await leader();
     const others = ids.filter((id) => id !== alone);
     filter(cut(portsOf(others)));
-    for (const [node, to] of others.flatMap((other) => [[alone, other], [other, alone]])) {
+    for (const [node, to] of others.flatMap((other) => [
+      [alone, other],
+      [other, alone],
+    ])) {
       await call(first.port, '/api/faults', JSON.stringify({ kind: 'cut', node, to, amount: 1 }));
     }
   });
@@ -143,7 +158,8 @@ test('200 users keep the bound through cuts, freezes and slow links', async ({ r
     const limit = `${mark} tcp sport { ${all} } limit rate over 20 kbytes/second burst 64 kbytes drop`;
     filter(`meta skgid ${GROUP} tcp dport { ${all} } ct mark set ${GROUP}`, limit);
   });
-  await endure('a gateway is frozen', 40, () => signal(rig, [second.name], 'SIGSTOP'), PING_BOUND_MS);
+  const freeze = () => signal(rig, [second.name], 'SIGSTOP');
+  expect(await endure('a gateway is frozen', 40, freeze, PING_BOUND_MS)).toBeGreaterThan(50);
   for (const { name, offsets, hasLost } of readers) {
     expect({ offsets, hasLost }, name).toEqual({ offsets: range(offset).map((at) => at + 1), hasLost: false });
   }
