@@ -60,11 +60,9 @@ fn each_oracle_of_a_gateway_detects_its_mutant() {
         (Mutant::NewsRepeated, "is announced after"),
         (Mutant::OlderPageOverlaps, "while paging backwards"),
     ] {
-        let failure = (0..20).find_map(|seed| failure_of(seed, Some(mutant)));
-        assert!(
-            failure.as_ref().is_some_and(|failure| failure.contains(text)),
-            "{mutant:?}: {failure:?}"
-        );
+        // In some runs, an oracle of the people's own calls is quicker.
+        let mut failures = (0..60).filter_map(|seed| failure_of(seed, Some(mutant)));
+        assert!(failures.any(|failure| failure.contains(text)), "{mutant:?}");
     }
 }
 
@@ -111,7 +109,9 @@ async fn connect(cluster: &Cluster, gateway: &Gateway, kind: usize) -> (Reader, 
 }
 
 async fn publish(cluster: &Cluster, text: &str) {
-    let publish = Publish::new("t.a", text.to_owned()).deadline(BOUND);
+    // Every steady client would choose the same ids.
+    let id = format!("m{}", cluster.world.now_us());
+    let publish = Publish::new("t.a", text.to_owned()).id(id).deadline(BOUND);
     Clients::steady_client(cluster)
         .send(&publish)
         .await
