@@ -46,6 +46,8 @@ use self::{
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// For this long after a rewind, no client recovers. The SDKs connect again within 20 s.
+const NO_RECOVERY_AFTER_REWIND: Duration = Duration::from_mins(2);
 /// Maximum number of single-key readers that get a subscription of their own. For a few readers of a busy topic that is
 /// cheaper, because the node filters out the other keys.
 ///
@@ -119,6 +121,12 @@ impl Feeds {
     /// Ends all readers, because the cluster was replaced by another one.
     pub fn end_readers(&self) {
         self.begin_era(|era| era.replacements += 1);
+    }
+
+    /// Returns whether a client's saved position may name a record of a lost history. A rewind keeps all ids and epochs,
+    /// so the position itself does not tell.
+    pub fn was_just_rewound(&self) -> bool {
+        (self.witness.rewinds().noticed_at).is_some_and(|at| at.elapsed() < NO_RECOVERY_AFTER_REWIND)
     }
 
     /// Returns the number of feeds, and the bytes of their recent records.

@@ -102,6 +102,14 @@ impl Reader {
         }
     }
 
+    /// Notes that the start is a position that a client has saved. Just after a rewind, the reader then begins again,
+    /// like those that were connected.
+    pub fn note_resumed(&mut self) {
+        if self.wanted.feeds.was_just_rewound() {
+            self.wanted.era.rewinds = 0;
+        }
+    }
+
     /// Returns the id of the cluster that this reader's positions belong to. The id is available from the first
     /// `Connected` event on.
     pub fn cluster(&self) -> Option<&str> {

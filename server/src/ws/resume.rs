@@ -106,6 +106,11 @@ impl Resumption {
     /// another one.
     pub(super) fn follow(mut self) -> Result<impl Stream<Item = Item> + Send, LineError> {
         let mut reader = self.reader()?;
+        if self.origin.cluster.is_some()
+            && matches!(self.start, SubscribeStart::From(2..) | SubscribeStart::After(1..))
+        {
+            reader.note_resumed();
+        }
         Ok(stream! {
             let mut is_checked = false;
             while let Some(event) = reader.next().await {

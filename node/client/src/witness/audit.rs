@@ -41,12 +41,16 @@ pub struct Audit {
 }
 
 impl Audit {
+    /// A new connection gets no more time than the witness has left, so on a stale gateway it is stale at once.
     pub fn new(witness: &Witness, now: Instant) -> Self {
+        let Proof {
+            history, asked_at, ..
+        } = witness.shared.proof().clone();
         Self {
             witness: witness.clone(),
-            history: witness.shared.proof().history.clone(),
-            current_at: now,
-            excused_at: now,
+            history,
+            current_at: asked_at,
+            excused_at: asked_at,
             target: None,
             reached: 0,
             is_asking: false,

@@ -21,8 +21,6 @@ use crate::{
 
 /// A page is refused if it waits this long for the user's own earlier pages. The SDK would time out before the answer.
 const MAX_WAIT_FOR_OWN_PAGES: Duration = Duration::from_secs(2);
-/// For this long after a rewind, no client recovers. The SDKs connect again within 20 s.
-const NO_RECOVERY_AFTER_REWIND: Duration = Duration::from_mins(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenedBy {
@@ -74,7 +72,7 @@ impl Store {
         topic.confirm();
         let resumed = (saved.map(|(offset, _)| offset)).filter(|offset| {
             extent.can_resume
-                && (*offset == 0 || !self.was_just_rewound())
+                && (*offset == 0 || !self.messages.feeds.was_just_rewound())
                 && (*offset == extent.high_watermark || self.may_recover(user, channel))
         });
         let offset = resumed.unwrap_or(extent.high_watermark);
@@ -93,12 +91,6 @@ impl Store {
             offset,
             end,
         }))
-    }
-
-    /// A rewind keeps the epochs, so a saved offset may name a record of the lost history.
-    fn was_just_rewound(&self) -> bool {
-        let noticed_at = self.messages.feeds.witness.rewinds().noticed_at;
-        noticed_at.is_some_and(|at| at.elapsed() < NO_RECOVERY_AFTER_REWIND)
     }
 
     /// Returns whether the user may get records from before the subscription.

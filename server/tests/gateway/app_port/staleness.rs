@@ -1,7 +1,10 @@
 //! Tests that every kind of socket is told when its gateway is not current, or when the cluster was rewound. The
 //! simulation checks the bound of 15 s.
 
-use std::process::Command;
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
@@ -55,6 +58,10 @@ fn every_kind_of_socket_is_told_when_its_node_has_lost_the_majority() {
         });
     }
 
+    let (mut late, opened_at) = (Socket::open(rig.home.port, "/live/records/u.*"), Instant::now());
+    late.json_where(|frame| frame["event"] == "disconnected");
+    assert!(opened_at.elapsed() < Duration::from_secs(8));
+
     rig.backend_request("POST", "/api/nodes/n2/start", "");
     await_health(&rig);
     for (socket, event) in &mut sockets {
@@ -90,7 +97,9 @@ fn clients_learn_that_they_have_not_recovered_after_the_folders_are_put_back() {
     copy_while_stopped(&rig, "n1", "copy");
     let mut ada = rig.user("ada", &json!({}));
     let epoch = ada.subscribe(CONVERSATION_TOPIC).unwrap()["epoch"].take();
-    let mut records = open(&rig, &format!("/live/records/{CONVERSATION_TOPIC}"), "connected");
+    let path = format!("/live/records/{CONVERSATION_TOPIC}");
+    let mut records = Socket::open(rig.home.port, &path);
+    let first = records.json_where(|frame| frame["event"] == "connected");
     let remove =
         |user: &str| rig.backend_request("POST", "/api/users/remove", &json!({"user": user}).to_string());
     remove("eve");
@@ -110,6 +119,9 @@ fn clients_learn_that_they_have_not_recovered_after_the_folders_are_put_back() {
     assert_eq!(texts, ["early", "other"]);
 
     // The offset 2 exists again, and the epoch is the same.
+    let (cluster, log_index) = (first["cluster"].as_str().unwrap(), &first["log_index"]);
+    let resumed = format!("{path}?from=3&cluster={cluster}&log_index={log_index}");
+    assert_eq!(Socket::open(rig.home.port, &resumed).json(), skipped);
     let mut ada = rig.user("ada", &json!({}));
     assert_ne!(recover(&mut ada, 2, &epoch)["recovered"], true);
     rig.publish(CONVERSATION_TOPIC, "new");
