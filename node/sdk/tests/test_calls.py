@@ -11,6 +11,7 @@ import inspect
 import json
 import os
 import random
+import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, is_dataclass, make_dataclass
 from datetime import date, datetime, timedelta, timezone
@@ -359,6 +360,19 @@ def test_notes_without_room_leave_the_json_as_it_is(caplog: pytest.LogCaptureFix
     assert json.loads(message.body) == {"value": [of.model_dump(mode="json") for of in updates]}
     assert [of.model_fields_set for of in run(task, message)] == [of.model_fields_set for of in updates]
     assert "before 0.5.0" in caplog.text and "fields marked as set" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "updates", [[Update(), Update(name="A")] * 10_000, unlike_updates(20_000)], ids=["even", "mixed"]
+)
+def test_long_notes_are_small_and_the_same_with_any_zlib(
+    updates: list[Update], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = echo_of(list[Update])
+    body = task.message(updates).body
+    assert len(body) < 1.6 * len(body.rstrip())
+    monkeypatch.setattr(zlib, "compress", functools.partial(zlib.compress, level=1))
+    assert hash(task.message(updates).body) == hash(body)
 
 
 @pytest.mark.parametrize("space", ["", "\n", " \t" * 100])

@@ -6,6 +6,7 @@ import dataclasses
 import functools
 import inspect
 import sys
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -134,3 +135,13 @@ def test_a_decorator_that_misses_a_positional_argument_is_warned_of(
     assert not caplog.text
     run(task.message("acme"))
     assert ("looks for tenant among the keywords" in caplog.text) == misses
+
+
+def test_the_search_for_a_missed_keyword_touches_no_proxy() -> None:
+    proxy = weakref.proxy(set[int]())
+
+    def function(tenant: str) -> None: ...
+
+    task = wiber.Queue("q").task(functools.wraps(function)(lambda *args, **kwargs: proxy if kwargs else args))
+    message = task.message("acme")
+    assert wiber.Worker(task.queue)(testing.make_job({"tenant": "acme"}, headers=message.headers)) == ("acme",)

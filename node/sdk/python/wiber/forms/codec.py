@@ -12,7 +12,6 @@ import base64
 import contextlib
 import functools
 import json
-import re
 import zlib
 import zoneinfo
 from collections.abc import Callable, Iterator, Mapping
@@ -23,7 +22,7 @@ from typing import Any, NamedTuple
 
 from .message import JSON_TYPE, Encoded, encoded
 from .notices import SCALARS, warn_once
-from .trailer import notes_after, trailer_of
+from .trailer import MARK, POSITION, notes_after, notes_in, trailer_of
 
 Convert = Callable[[Any], Any]
 ALL_SET = "arrives with all of its fields marked as set"
@@ -31,8 +30,6 @@ ALL_SET = "arrives with all of its fields marked as set"
 _MAX_UNCOMPRESSED_BYTES = 160
 #: The room for notes in a content type, which has at most 256 bytes.
 _MAX_TYPE_NOTES_BYTES = 232
-#: The position of an item in the key of a note.
-_POSITION = re.compile(r"(?<=/)(0|[1-9][0-9]{0,5})(?=[/:])")
 _JSON, _PARAMETER = json.JSONEncoder(separators=(",", ":")), ";wiber="
 
 
@@ -56,7 +53,7 @@ def _run_length_encode(notes: dict[str, Any]) -> dict[str, Any]:
     """
     found, runs = dict[str, Any](), dict[Any, list[Any]]()
     for key, fact in notes.items():
-        if not (item := max(_POSITION.finditer(key), key=lambda of: int(of[0]), default=None)):
+        if not (item := max(POSITION.finditer(key), key=lambda of: int(of[0]), default=None)):
             found[key] = fact
             continue
         position, around = int(item[0]), (key[: item.start()], key[item.end() :])
@@ -250,6 +247,8 @@ def change_of(sent: Any, read: Any) -> str | None:
 def unpacked(text: str) -> Notes:
     try:
         raw = base64.urlsafe_b64decode(f"{text}==")
+        if raw.startswith(MARK):
+            return Notes(notes_in(raw))
         found = json.loads(raw if raw.startswith(b"{") else zlib.decompress(raw))
         for before, after, start, end, fact in found.pop("runs", ()):
             found.update({f"{before}{at}{after}": fact for at in range(10**6)[start:end]})
@@ -282,7 +281,7 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
     if change := _change_when_read(codec, value, sent, short):
         cause = f"in {what}, the details do not fit into a header, and a Python library before 0.5.0 ignores them"
         warn_once(f"{cause}: there, {change}; upgrade any such library that reads this value")
-    return sent, short.packed(), trailer_of(packed)
+    return sent, short.packed(), trailer_of(notes.found)
 
 
 def dump_value(what: str, codec: Codec, value: Any) -> Encoded:

@@ -53,4 +53,5 @@ def _keywords_of(wrapper: FunctionType) -> Iterator[str]:
             with contextlib.suppress(ValueError):
                 values.append(cell.cell_contents)
         named = code.co_varnames[: code.co_argcount]
-        yield from (value for value in values if isinstance(value, str) and value not in named)
+        # `isinstance` would ask a proxy for its class, and thereby run the program's code, which can raise.
+        yield from (value for value in values if issubclass(type(value), str) and value not in named)
