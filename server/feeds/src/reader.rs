@@ -245,15 +245,21 @@ impl Reader {
                     None => self.phase = opening_phase(&self.wanted, start, false),
                 }
             }
-            Phase::Opening(start, asking) => match (*start, ready!(asking.poll_unpin(context))) {
-                (start, Some(Ok(end))) => return Poll::Ready(self.open(start, end)),
-                (start, Some(Err(EndError::Unavailable(reason)))) => {
-                    self.phase = opening_phase(&self.wanted, start, true);
-                    return Poll::Ready(Some(self.failures.add(reason)));
+            Phase::Opening(start, asking) => {
+                self.failures.begin_attempt();
+                let (start, Poll::Ready(answer)) = (*start, asking.poll_unpin(context)) else {
+                    return self.failures.poll_stale(context).map(|()| Some(Event::stale()));
+                };
+                match answer {
+                    Some(Ok(end)) => return Poll::Ready(self.open(start, end)),
+                    Some(Err(EndError::Unavailable(reason))) => {
+                        self.phase = opening_phase(&self.wanted, start, true);
+                        return Poll::Ready(Some(self.failures.add(reason)));
+                    }
+                    Some(Err(EndError::Refused(_))) => self.use_own_subscription(start, false),
+                    None => self.phase = Phase::Ended,
                 }
-                (start, Some(Err(EndError::Refused(_)))) => self.use_own_subscription(start, false),
-                (_, None) => self.phase = Phase::Ended,
-            },
+            }
             Phase::Seated(seated) => {
                 let next = ready!(seated.poll_next(&self.wanted, context));
                 let (position, is_connected) = (seated.seat.position, seated.seat.is_connected);

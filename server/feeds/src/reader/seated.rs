@@ -71,6 +71,10 @@ impl FeedReader {
             }
             let event = if let Some(loading) = &mut self.loading {
                 let Poll::Ready(paged) = loading.poll_unpin(context) else {
+                    if self.failed_pages.poll_stale(context).is_ready() {
+                        self.seat.is_connected = false;
+                        return Poll::Ready(Ok(Event::stale()));
+                    }
                     return self.seat.poll_stale(context.waker()).map(|()| Ok(Event::stale()));
                 };
                 self.loading = None;

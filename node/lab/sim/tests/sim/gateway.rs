@@ -169,6 +169,17 @@ fn a_reader_leaves_a_link_that_is_slower_than_its_topic() {
     });
 }
 
+/// Each of its requests takes seconds to fail, so it must not wait for a failure.
+#[test]
+fn a_reader_that_opens_during_a_cut_is_told_in_time() {
+    in_cluster(None, async |cluster, gateway, kind| {
+        connect(cluster, gateway, kind).await;
+        (0..3).for_each(|node| gateway.links.set(node, LinkFault::Cut));
+        let found = read_for(&mut open(gateway, kind), Duration::from_secs(13)).await;
+        assert_eq!(found, ["stale"], "reader {kind}");
+    });
+}
+
 #[test]
 fn a_reader_that_reaches_only_a_minority_is_told_and_recovers() {
     in_cluster(None, async |cluster, gateway, kind| {
