@@ -123,8 +123,8 @@ impl Feeds {
         self.begin_era(|era| era.replacements += 1);
     }
 
-    /// Returns whether a client's saved position may name a record of a lost history. A rewind keeps all ids and epochs,
-    /// so the position itself does not tell.
+    /// Returns whether older data folders were put back a short time ago. A client's saved position may then refer to
+    /// records that no longer exist. The position does not show that, because the cluster's id and the epochs stay.
     pub fn was_just_rewound(&self) -> bool {
         (self.witness.rewinds().noticed_at).is_some_and(|at| at.elapsed() < NO_RECOVERY_AFTER_REWIND)
     }

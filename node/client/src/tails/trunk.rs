@@ -209,7 +209,7 @@ async fn receive_from_node(
                 let line = line?;
                 let text = str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
                 match audit.take_answer(text) {
-                    // A postponed subscription is missing from the answer.
+                    // The node does not have every subscription yet, so its answer proves nothing.
                     Some(_) if positions.has_postponed => {}
                     Some(log_index) => _ = audit.reach(log_index, Instant::now()),
                     None => positions.handle_line(text)?,
