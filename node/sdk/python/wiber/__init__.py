@@ -5,6 +5,7 @@ Each method that talks to the cluster has two forms: `enqueue` blocks, and `aenq
 """
 
 from . import outbox, released
+from .forms.chat import ChatMessage, Conversation, Erased, LastMessage, Page, Participant, ParticipantPage, Room, Sent
 from .forms.errors import (
     Conflict,
     Defer,
@@ -14,6 +15,7 @@ from .forms.errors import (
     JobCrashed,
     JobFailed,
     JobLost,
+    NotPermitted,
     OutcomeUnknown,
     Refused,
     Reject,
@@ -25,6 +27,7 @@ from .forms.errors import (
     TimedOut,
     TooLarge,
     Unavailable,
+    UnknownSeen,
     UnknownTask,
     WiberError,
     WorkerStopped,
@@ -36,6 +39,7 @@ from .jobs.handle import JobHandle
 from .jobs.job import Job, current_job
 from .jobs.middleware import Middleware, NewJob, use
 from .jobs.schedules import Schedule, ScheduleRun
+from .messages.chat import Chat
 from .messages.client import Client, Published, default_client
 from .messages.people import conversation, user_token
 from .messages.subscription import Subscription
@@ -48,12 +52,16 @@ from .workers.worker import Worker, WorkerOptions
 __all__ = [
     "AsyncTask",
     "Attempt",
+    "Chat",
+    "ChatMessage",
     "Child",
     "Children",
     "Client",
     "Conflict",
+    "Conversation",
     "Defer",
     "Denied",
+    "Erased",
     "InvalidData",
     "Job",
     "JobCancelled",
@@ -64,10 +72,15 @@ __all__ = [
     "JobOptions",
     "JobRecord",
     "JobSummary",
+    "LastMessage",
     "Message",
     "Middleware",
     "NewJob",
+    "NotPermitted",
     "OutcomeUnknown",
+    "Page",
+    "Participant",
+    "ParticipantPage",
     "Published",
     "Queue",
     "Record",
@@ -76,8 +89,10 @@ __all__ = [
     "Restarted",
     "ResultMissing",
     "Retry",
+    "Room",
     "Schedule",
     "ScheduleRun",
+    "Sent",
     "Skipped",
     "Sleeping",
     "Steered",
@@ -89,6 +104,7 @@ __all__ = [
     "TimedOut",
     "TooLarge",
     "Unavailable",
+    "UnknownSeen",
     "UnknownTask",
     "WiberError",
     "Worker",

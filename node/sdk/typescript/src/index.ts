@@ -1,5 +1,17 @@
 /** Job queues and a replicated log. All times are milliseconds. */
 
+export type {
+  ChatMessage,
+  Conversation,
+  Erased,
+  LastMessage,
+  MessageJob,
+  Page,
+  Participant,
+  Right,
+  Room,
+  Sent,
+} from "./forms/chat.js";
 export { conversation } from "./forms/conversation.js";
 export * from "./forms/errors.js";
 export type { Json, JsonResult } from "./forms/json.js";
@@ -32,8 +44,9 @@ export type {
 export type { Schedule, ScheduleOptions, ScheduleRun } from "./jobs/schedules.js";
 export type { Schema } from "./jobs/schema.js";
 export type { AnyTask, Task, TaskJobOptions, TaskOptions } from "./jobs/task.js";
+export { Chat, type PageOptions, type ParticipantOptions, type SendOptions } from "./messages/chat.js";
 export { Client, type ClientOptions, defaultClient, type Published } from "./messages/client.js";
 export { type SubscribeOptions, Subscription } from "./messages/subscription.js";
-export { type UserTokenOptions, userToken } from "./messages/token.js";
+export { type UserCall, type UserTokenOptions, userToken } from "./messages/token.js";
 export { type ProbeOptions, type Probes, serveProbes } from "./worker/probes.js";
 export { type Handler, Worker, type WorkerOptions } from "./worker/worker.js";

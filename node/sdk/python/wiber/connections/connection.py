@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..forms.errors import Conflict, Denied, Refused
+from ..forms.errors import Conflict, Denied, NotPermitted, Refused, UnknownSeen
 from ..forms.message import Record
 from . import threads
 from .login import Streams, open_plain
@@ -24,6 +24,7 @@ _BYTES_PER_TICK = 25_000
 _MAX_LINE_BYTES = 32 << 20
 _PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "JOBEND ", "SKIPPED ", "DELETED ")
 _TRANSIENT_ERRORS = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
+_REFUSALS = {"unauthorized": Denied, "forbidden": Denied, "not_permitted": NotPermitted, "unknown_seen": UnknownSeen}
 _HINTS = {
     "unknown": "the node does not know this command; upgrade the cluster",
     "id_conflict": "within the last ten minutes, this id was used for another message, or cancelled",
@@ -60,8 +61,8 @@ class Answer:
 def refusal(text: str) -> Refused:
     code = text.split()[0].rstrip(":")
     text += f": {_HINTS[code]}" if code in _HINTS else ""
-    if code in ("unauthorized", "forbidden"):
-        return Denied(text)
+    if code in _REFUSALS:
+        return _REFUSALS[code](text)
     return Conflict(text) if code.endswith(("_conflict", "_mismatch", "already_stored")) else Refused(text)
 
 

@@ -62,6 +62,16 @@ class Conflict(Refused):
     """The id was already used for a different message, or the `expect` or `expect_key` condition failed."""
 
 
+class NotPermitted(Refused):
+    """The person is blocked, is no participant of the room, or lacks a right in it."""
+
+
+class UnknownSeen(Refused):
+    """The cluster cannot tell whether a message with this `seen` is a repeat. Load the newest messages, and send it
+    with the topic's newest offset if it is missing.
+    """
+
+
 class Restarted(WiberError):
     """The cluster was restored, or the topic's offsets have restarted at 1. The subscription can continue."""
 

@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import type { ConnectionOptions } from "node:tls";
 import { clearInterval, crypto, net, nextTick, setInterval, tls } from "../forms/builtins.js";
 import { shareClasses } from "../forms/copies.js";
-import { Conflict, codeOf, Denied, Refused } from "../forms/errors.js";
+import { Conflict, codeOf, Denied, NotPermitted, Refused, UnknownSeen } from "../forms/errors.js";
 import type { Commands, Fields } from "../forms/message.js";
 import { Latch } from "../forms/time.js";
 import { openPlain } from "./login.js";
@@ -22,6 +22,12 @@ const MAX_LINE_LENGTH = 32 << 20;
  * strings of about this length.
  */
 const WRITE_LENGTH = 1 << 16;
+const REFUSALS: Record<string, typeof Refused> = {
+  unauthorized: Denied,
+  forbidden: Denied,
+  not_permitted: NotPermitted,
+  unknown_seen: UnknownSeen,
+};
 const HINTS: Record<string, string> = {
   unknown: "the node does not know this command; upgrade the cluster",
   id_conflict: "within the last ten minutes, this id was used for another message, or cancelled",
@@ -58,11 +64,7 @@ export class Answer {
 
 function refusal(text: string): Refused {
   const { code } = new Refused(text);
-  const Type = /^(unauthorized|forbidden)$/.test(code)
-    ? Denied
-    : /_(conflict|mismatch|stored)$/.test(code)
-      ? Conflict
-      : Refused;
+  const Type = REFUSALS[code] ?? (/_(conflict|mismatch|stored)$/.test(code) ? Conflict : Refused);
   return new Type(HINTS[code] ? `${text}: ${HINTS[code]}` : text);
 }
 

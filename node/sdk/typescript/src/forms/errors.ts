@@ -41,6 +41,15 @@ export class Denied extends Refused {}
 /** The id already belongs to a different message, or the condition in `expect` or `expectKey` is not met. */
 export class Conflict extends Refused {}
 
+/** The person is blocked, is no participant of the room, or lacks a right in it. */
+export class NotPermitted extends Refused {}
+
+/**
+ * The cluster cannot tell whether a message with this `seen` is a repeat. Load the newest messages, and send it with
+ * the topic's newest offset if it is missing.
+ */
+export class UnknownSeen extends Refused {}
+
 /**
  * Thrown in a handler when a call would make the next commit too large. That commit finishes the job or stores a
  * step. The call has no effect. If the handler does not catch this error, the job is dead at once.
@@ -147,7 +156,7 @@ export class WorkerStopped extends WiberError {}
 
 shareClasses({ WiberError, Unavailable, OutcomeUnknown, Refused, Denied, Conflict, Restarted, Skipped, TimedOut });
 shareClasses({ JobFailed, JobCancelled, JobLost, JobCrashed, ResultMissing, UnknownTask, WorkerStopped });
-shareClasses({ Retry, Defer, Reject, InvalidData, Sleeping, TooLarge });
+shareClasses({ Retry, Defer, Reject, InvalidData, Sleeping, TooLarge, NotPermitted, UnknownSeen });
 
 /** @internal */
 export function milliseconds<T extends number | undefined>(time: T): T {

@@ -53,6 +53,11 @@ export function escaped(text: unknown, what: string): string | undefined {
   return text === undefined || text === null ? undefined : required(text, what);
 }
 
+export function checkedNames(names: readonly string[], known: readonly string[], what: string): readonly string[] {
+  if (Array.isArray(names) && names.every((name) => known.includes(name))) return names;
+  throw new RangeError(`${what} is a list with some of ${known.join(", ")}, not ${inspect(names)}`);
+}
+
 export function unixSeconds(time: Date | undefined): string | undefined {
   if (time === undefined) return undefined;
   if (types.isDate(time) && !Number.isNaN(time.getTime())) return (time.getTime() / 1000).toFixed(3);

@@ -3,10 +3,18 @@
 import { crypto } from "../forms/builtins.js";
 import { checkPerson } from "../forms/conversation.js";
 import { signingKey } from "../forms/key-file.js";
+import { checkedNames } from "../forms/line.js";
+
+/** The calls of the users' port that a token must name. */
+export type UserCall = "participants" | "leave" | "block" | "unblock" | "delete";
+
+const CALLS: UserCall[] = ["participants", "leave", "block", "unblock", "delete"];
 
 export interface UserTokenOptions {
   /** How long the token is valid. The default is one hour. */
   ttlMs?: number;
+  /** The further calls that the user may make. The default is none. */
+  calls?: readonly UserCall[];
   /** Further claims, such as `caps` or `info`. */
   claims?: Record<string, unknown>;
 }
@@ -17,15 +25,16 @@ export interface UserTokenOptions {
  */
 export function userToken(user: string, secret: string | Uint8Array, options: UserTokenOptions = {}): string {
   checkPerson(user);
-  const { ttlMs = 3_600_000, claims, ...others } = options;
+  const { ttlMs = 3_600_000, calls, claims, ...others } = options;
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`userToken has no option ${unknown}; a claim goes into the option claims`);
   const key = signingKey(secret);
   if (!Number.isFinite(ttlMs) || ttlMs <= 0) throw new RangeError("ttlMs must be positive and finite");
+  const allowed = calls === undefined ? {} : { calls: checkedNames(calls, CALLS, "calls") };
   const iat = Math.floor(Date.now() / 1_000);
   const parts = [
     { alg: "HS256", typ: "JWT" },
-    { iat, exp: iat + Math.ceil(ttlMs / 1_000), ...claims, sub: user },
+    { iat, exp: iat + Math.ceil(ttlMs / 1_000), ...claims, ...allowed, sub: user },
   ];
   const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
   return `${signed}.${crypto.createHmac("sha256", key).update(signed).digest("base64url")}`;

@@ -1,0 +1,313 @@
+"""A chat as its backend sees it: conversations, rooms, blocks, and erasing users."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import operator
+from collections.abc import Collection
+from typing import Any, Literal, get_args
+
+from ..connections.connection import Answer
+from ..connections.threads import blocking, on_loop
+from ..forms.chat import (
+    ChatMessage,
+    Conversation,
+    Erased,
+    Page,
+    Participant,
+    ParticipantPage,
+    Right,
+    Room,
+    Sent,
+    conversation_of,
+    message_of,
+    participant_of,
+)
+from ..forms.errors import OutcomeUnknown, Refused
+from ..forms.message import JSON_TYPE, encoded, line, new_id, one_topic, required, word
+from .client import Client, default_client
+from .people import check_person, checked_names
+
+_RIGHTS: tuple[Right, ...] = get_args(Right)
+_MAX_OFFSET = 2**64 - 1
+#: The largest page of conversations that a node returns.
+_MAX_CONVERSATIONS = 200
+
+
+class Chat:
+    """The conversations and rooms of an application's users. A `topic` is the name of a room, or the result of
+    `wiber.conversation`.
+
+    The caller acts for any person, so it must authenticate its users. Every change is safe to repeat. A method that
+    returns whether it changed something can return `False` after a failover, because its own first try made the change.
+
+    Args:
+        client: The client for the cluster. Default: a client for the address in `WIBER_ADDR`.
+    """
+
+    def __init__(self, *, client: Client | None = None) -> None:
+        self._client = client
+
+    @on_loop
+    async def asend(
+        self,
+        topic: str,
+        sender: str,
+        data: Any,
+        *,
+        id: str | int | None = None,
+        seen: int | None = None,
+        quiet: bool = False,
+    ) -> Sent:
+        """Stores a text or a JSON value as a message of `sender`, and moves the sender's read marker.
+
+        Raises `NotPermitted` if the sender is blocked, is no participant, or lacks the right `pub`.
+
+        Args:
+            id: Within ten minutes, a message with the same id is stored once. Default: a new id.
+            seen: The newest offset that the sender had read when writing. Later messages stay unread, and a repeat
+                with the same `id` and `seen` is recognised however late it comes, or else raises `UnknownSeen`.
+            quiet: The message is never unread, and never the last line of a list. Use it for reactions and edits.
+        """
+        sent_id = new_id() if id is None else word(id, "an id")
+        head = line("SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=bool(quiet))
+        try:
+            answer = await self._change(b"%b %b\n" % (head[:-1], _json_of(topic, data)))
+        except OutcomeUnknown as error:
+            error.ids = (sent_id,)
+            raise
+        return Sent(sent_id, int(answer.words[3]), answer.words[1] == "duplicate" and id is not None)
+
+    send = blocking(asend)
+
+    @on_loop
+    async def aconversations(self, person: str, *, after: str | None = None, limit: int = 20) -> Page[Conversation]:
+        """Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first."""
+        return await self._list_with_rooms(person, after=_cursor(after), limit=_number(limit))
+
+    conversations = blocking(aconversations)
+
+    @on_loop
+    async def aconversation(self, topic: str, person: str) -> Conversation | None:
+        """Returns one row of a person's list, or `None` if the list lacks `topic`."""
+        return next(iter((await self._list_with_rooms(person, topic=one_topic(topic))).items), None)
+
+    conversation = blocking(aconversation)
+
+    @on_loop
+    async def amark_read(self, topic: str, person: str, offset: int | None = None) -> int:
+        """Records that `person` has read up to `offset`, by default everything. Returns the marker, which never moves
+        back or past the end.
+        """
+        until = _MAX_OFFSET if offset is None else _number(offset)
+        return int((await self._change(line("MARK", one_topic(topic), _person(person), until))).words[2])
+
+    mark_read = blocking(amark_read)
+
+    @on_loop
+    async def ahistory(self, topic: str, *, before: int | None = None, limit: int = 50) -> list[ChatMessage]:
+        """Returns the newest messages below the offset `before`, oldest first, with quiet ones and the notices of
+        deletions. It applies no participant's rights.
+
+        To page backwards, pass the `offset` of a page's first message as `before`, until a page is empty.
+        """
+        answer = await self._read(line("READ", one_topic(topic), last=_number(limit), before=_optional(before)))
+        return list(map(message_of, answer.records))
+
+    history = blocking(ahistory)
+
+    @on_loop
+    async def amessage(self, topic: str, offset: int) -> ChatMessage | None:
+        """Returns the message that a job of `--app-queue` names, or `None` if it was deleted."""
+        found = await self.ahistory(topic, before=_number(offset) + 1, limit=1)
+        return found[0] if found and found[0].offset == offset else None
+
+    message = blocking(amessage)
+
+    @on_loop
+    async def adelete_message(self, topic: str, offset: int) -> bool:
+        """Deletes a message, and appends a notice of that. Returns `False` if it was deleted already."""
+        return await self._has_changed("DELETE", one_topic(topic), _number(offset))
+
+    delete_message = blocking(adelete_message)
+
+    @on_loop
+    async def aadd_participant(
+        self,
+        room: str,
+        person: str,
+        *,
+        allow: Collection[Right] = _RIGHTS,
+        history: Literal["all", "since_joining"] = "since_joining",
+    ) -> Participant:
+        """Adds a person to a room, or replaces both their `allow` and their `history`. The first call for a topic makes
+        it a room.
+
+        Args:
+            allow: The person may subscribe (`sub`), send (`pub`), read the history (`hst`), and see who is there
+                (`prs`). Default: all four.
+            history: Whether the person also sees the messages from before they joined.
+        """
+        rights = ",".join(checked_names(allow, _RIGHTS, "allow")) or "none"
+        command = line("ROOM ADD", one_topic(room), _person(person), allow=rights, history=word(history, "history"))
+        return participant_of((await self._change(command)).document)
+
+    add_participant = blocking(aadd_participant)
+
+    @on_loop
+    async def aremove_participant(self, room: str, person: str) -> bool:
+        """Removes a person from a room. Returns `False` if they were not in it."""
+        return await self._has_changed("ROOM REMOVE", one_topic(room), _person(person))
+
+    remove_participant = blocking(aremove_participant)
+
+    @on_loop
+    async def aparticipants(self, room: str, *, after: str | None = None, limit: int = 100) -> ParticipantPage:
+        """Returns up to 1,000 of a room's participants, sorted by name."""
+        command = line(
+            "ROOM LIST", one_topic(room), after=None if after is None else _person(after), limit=_number(limit)
+        )
+        page = (await self._read(command)).document
+        return ParticipantPage(list(map(participant_of, page["participants"])), page["next_after"], page["count"])
+
+    participants = blocking(aparticipants)
+
+    @on_loop
+    async def arooms(self, *, after: str | None = None, limit: int = 100) -> Page[Room]:
+        """Returns a page of all rooms, sorted by name."""
+        page = (await self._read(line("ROOMS", after=_cursor(after), limit=_number(limit)))).document
+        rooms = [Room(of["room"], of["participants"], of["high_watermark"]) for of in page["rooms"]]
+        return Page(rooms, page["next_after"])
+
+    rooms = blocking(arooms)
+
+    @on_loop
+    async def ablock(self, person: str, other: str) -> bool:
+        """Stops `other` from writing to `person`, except in rooms. Returns `False` if `other` was blocked already."""
+        return await self._has_changed("BLOCK", _person(person), _person(other))
+
+    block = blocking(ablock)
+
+    @on_loop
+    async def aunblock(self, person: str, other: str) -> bool:
+        """Lets `other` write to `person` again. Returns `False` if `other` was not blocked."""
+        return await self._has_changed("UNBLOCK", _person(person), _person(other))
+
+    unblock = blocking(aunblock)
+
+    @on_loop
+    async def aremove_user(self, person: str) -> None:
+        """Makes all gateways close a user's sockets, and refuse the user's tokens so far. Takes up to a second, so
+        that a token which is signed afterwards is valid.
+        """
+        [removal] = (await self._change(line("REMOVE", _person(person)))).document
+        # A token's `iat` has only whole seconds.
+        await asyncio.sleep(1 - removal["at_ms"] % 1000 / 1000)
+
+    remove_user = blocking(aremove_user)
+
+    @on_loop
+    async def aerase_user(self, person: str, *, rooms: bool = False) -> Erased:
+        """Deletes a person's conversations with both sides' messages, removes the person from all rooms, and drops the
+        blocks by and against them. With `rooms`, also deletes what the person wrote in rooms.
+
+        Call `remove_user` first. If a conversation is protected against deletion, the call erases all others, and then
+        raises `Refused` with the code `delete_denied`.
+        """
+        # `REMOVED` needs the right to read all topics. Without that right, the list would silently omit conversations.
+        await self._read(line("REMOVED", _person(person)))
+        counts = await self._erase_rows(line("ERASE", _person(person), messages=bool(rooms)))
+        return Erased(await self._delete_conversations(person), **counts)
+
+    erase_user = blocking(aerase_user)
+
+    async def _erase_rows(self, command: bytes) -> dict[str, int]:
+        counts = {"rooms": 0, "blocks": 0, "messages": 0}
+        while True:
+            try:
+                step = (await self._change(command)).document
+            except Refused as error:
+                # A cluster before log format 7 has no rooms or blocks.
+                if error.code in ("unknown", "needs_upgrade"):
+                    return counts
+                raise
+            counts = {name: count + step[name] for name, count in counts.items()}
+            if not step["more"]:
+                return counts
+
+    async def _delete_conversations(self, person: str) -> int:
+        deleted, protected = set[str](), set[str]()
+
+        async def delete(topic: str) -> None:
+            try:
+                await self._change(line("TOPIC", topic, delete=True, id=new_id()))
+                deleted.add(topic)
+            except Refused as error:
+                if error.code != "delete_denied":
+                    raise
+                protected.add(topic)
+
+        # A new message moves its conversation to the top of the list, where the first pass can miss it.
+        for _ in range(2):
+            after = None
+            while True:
+                page = await self._list(person, after=after, limit=_MAX_CONVERSATIONS)
+                await asyncio.gather(*(delete(of.topic) for of in page.items))
+                if not (after := page.next_after):
+                    break
+        if protected:
+            raise Refused(f"delete_denied: {min(protected)} is protected against deletion; allow that, and erase again")
+        return len(deleted)
+
+    async def _list_with_rooms(self, person: str, **options: object) -> Page[Conversation]:
+        try:
+            return await self._list(person, **options, rooms=True)
+        except Refused as error:
+            if error.code != "usage":
+                raise
+        # A node of 0.4.0 does not know `--rooms`. Any other mistake is refused again.
+        return await self._list(person, **options)
+
+    async def _list(self, person: str, **options: object) -> Page[Conversation]:
+        page = (await self._read(line("CONVERSATIONS", _person(person), **options))).document
+        return Page(list(map(conversation_of, page["conversations"])), page["next_after"])
+
+    async def _has_changed(self, *words: object) -> bool:
+        return (await self._change(line(*words))).words[2] == "true"
+
+    async def _change(self, command: bytes) -> Answer:
+        return await (self._client or default_client())._cluster.ask(command, changes=True)
+
+    async def _read(self, command: bytes) -> Answer:
+        return await (self._client or default_client())._cluster.ask(command, reads=True)
+
+
+def _person(name: str) -> str:
+    return required(check_person(name), "a person's name")
+
+
+def _number(number: int) -> int:
+    if operator.index(number) < 0:
+        raise ValueError(f"an offset or a limit is a whole number from 0 up, not {number!r}")
+    return int(number)
+
+
+def _optional(number: int | None) -> int | None:
+    return None if number is None else _number(number)
+
+
+def _cursor(after: str | None) -> str | None:
+    """Checks `after`, which can be longer than `word` allows."""
+    if after is not None and after.split() != [after]:
+        raise ValueError(f"after takes the next_after of the previous page, not {after!r}")
+    return after
+
+
+def _json_of(topic: str, data: Any) -> bytes:
+    if isinstance(data, str):
+        return json.dumps(data, ensure_ascii=False).encode()
+    kind, body = encoded(data, f"the data for {topic}")
+    if kind != JSON_TYPE:
+        raise TypeError("a person sends a text or a JSON value, not bytes; store them elsewhere, and send their name")
+    return body

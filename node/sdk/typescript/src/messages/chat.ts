@@ -1,0 +1,310 @@
+/** A chat as its backend sees it: conversations, rooms, blocks, and erasing users. */
+
+import type { Answer } from "../connection/connection.js";
+import { inspect } from "../forms/builtins.js";
+import {
+  type ChatMessage,
+  type Conversation,
+  type ConversationFields,
+  conversationOf,
+  type Erased,
+  messageOf,
+  type Page,
+  type Participant,
+  type ParticipantFields,
+  participantOf,
+  type Right,
+  type Room,
+  type Sent,
+} from "../forms/chat.js";
+import { checkPerson } from "../forms/conversation.js";
+import { codeOf, OutcomeUnknown, Refused } from "../forms/errors.js";
+import { checkedNames, line, newId, oneTopic, refuseOthers, required, word } from "../forms/line.js";
+import { encodedFor, StoredRecord } from "../forms/message.js";
+import { sleep } from "../forms/time.js";
+import { type Client, defaultClient } from "./client.js";
+
+const RIGHTS: Right[] = ["sub", "pub", "hst", "prs"];
+const MAX_OFFSET = "18446744073709551615";
+/** The largest page of conversations that a node returns. */
+const MAX_CONVERSATIONS = 200;
+
+export interface SendOptions {
+  /** Within ten minutes, a message with the same id is stored once. The default is a new id. */
+  id?: string | number;
+  /**
+   * The newest offset that the sender had read when writing. Later messages stay unread, and a repeat with the same
+   * `id` and `seen` is recognised however late it comes, or else throws `UnknownSeen`. The default is none.
+   */
+  seen?: number;
+  /** A quiet message is never unread, and never the last line of a list. Use it for reactions and edits. */
+  quiet?: boolean;
+}
+
+export interface ParticipantOptions {
+  /** What the person may do in the room. The default is all four rights. */
+  allow?: readonly Right[];
+  /** With "all", the person also sees the messages from before they joined. The default is "since_joining". */
+  history?: Participant["history"];
+}
+
+export interface PageOptions {
+  /** The `nextAfter` of the previous page. The default is the first page. */
+  after?: string | null;
+  /** The maximum number of items. The default is 20 for a person's conversations, and otherwise 100. */
+  limit?: number;
+}
+
+/**
+ * The conversations and rooms of an application's users. A `topic` is the name of a room, or the result of the function
+ * `conversation`.
+ *
+ * The caller acts for any person, so it must authenticate its users. Every change is safe to repeat. A method that
+ * returns whether it changed something can return `false` after a failover, because its own first try made the change.
+ */
+export class Chat {
+  readonly #client: Client | undefined;
+
+  /** The default `client` is the one for the address in `WIBER_ADDR`. */
+  constructor({ client, ...others }: { client?: Client } = {}) {
+    refuseOthers(others, "a chat");
+    this.#client = client;
+  }
+
+  /**
+   * Stores a text or a JSON value as a message of `sender`, and moves the sender's read marker. Throws `NotPermitted`
+   * if the sender is blocked, is no participant, or lacks the right `pub`.
+   */
+  async send(topic: string, sender: string, data: unknown, options: SendOptions = {}): Promise<Sent> {
+    const { id: givenId, seen, quiet, ...others } = options;
+    refuseOthers(others, "a send");
+    const id = givenId === undefined ? newId() : word(givenId, "an id");
+    const head = line(["SEND", oneTopic(topic), named(sender), id], { seen: optional(seen), quiet: Boolean(quiet) });
+    const answer = await this.#change(`${head.slice(0, -1)} ${jsonOf(topic, data)}\n`).catch((error) => {
+      throw error instanceof OutcomeUnknown ? Object.assign(error, { ids: [id] }) : error;
+    });
+    return { id, offset: Number(answer.word(3)), duplicate: answer.word(1) === "duplicate" && givenId !== undefined };
+  }
+
+  /** Returns up to 200 of a person's conversations and rooms. The one with the newest message comes first. */
+  async conversations(person: string, options: PageOptions = {}): Promise<Page<Conversation>> {
+    return this.#listWithRooms(person, paging(options, cursor));
+  }
+
+  /** Returns one row of a person's list, or `null` if the list lacks `topic`. */
+  async conversation(topic: string, person: string): Promise<Conversation | null> {
+    return (await this.#listWithRooms(person, { topic: oneTopic(topic) })).items[0] ?? null;
+  }
+
+  /**
+   * Records that `person` has read up to `offset`, by default everything. Returns the marker, which never moves back or
+   * past the end.
+   */
+  async markRead(topic: string, person: string, offset?: number): Promise<number> {
+    const answer = await this.#change(line(["MARK", oneTopic(topic), named(person), optional(offset) ?? MAX_OFFSET]));
+    return Number(answer.word(2));
+  }
+
+  /**
+   * Returns the newest `limit` messages below the offset `before`, oldest first, with quiet ones and the notices of
+   * deletions. It applies no participant's rights. To page backwards, pass the `offset` of a page's first message as
+   * `before`, until a page is empty.
+   */
+  async history<Data = unknown>(
+    topic: string,
+    { before, limit = 50, ...others }: { before?: number | undefined; limit?: number } = {},
+  ): Promise<ChatMessage<Data>[]> {
+    refuseOthers(others, "a history");
+    const { records } = await this.#read(
+      line(["READ", oneTopic(topic)], { last: whole(limit), before: optional(before) }),
+    );
+    return records.map((fields) => messageOf(new StoredRecord(fields)) as ChatMessage<Data>);
+  }
+
+  /** Returns the message that a job of `--app-queue` names, or `null` if it was deleted. */
+  async message<Data = unknown>(topic: string, offset: number): Promise<ChatMessage<Data> | null> {
+    const [found] = await this.history<Data>(topic, { before: whole(offset) + 1, limit: 1 });
+    return found?.offset === offset ? found : null;
+  }
+
+  /** Deletes a message, and appends a notice of that. Returns `false` if it was deleted already. */
+  async deleteMessage(topic: string, offset: number): Promise<boolean> {
+    return this.#hasChanged("DELETE", oneTopic(topic), whole(offset));
+  }
+
+  /**
+   * Adds a person to a room, or replaces both their `allow` and their `history`. The first call for a topic makes it a
+   * room.
+   */
+  async addParticipant(room: string, person: string, options: ParticipantOptions = {}): Promise<Participant> {
+    const { allow = RIGHTS, history = "since_joining", ...others } = options;
+    refuseOthers(others, "a participant");
+    const terms = { allow: checkedNames(allow, RIGHTS, "allow").join() || "none", history: word(history, "history") };
+    return participantOf((await this.#change(line(["ROOM ADD", oneTopic(room), named(person)], terms))).document());
+  }
+
+  /** Removes a person from a room. Returns `false` if they were not in it. */
+  async removeParticipant(room: string, person: string): Promise<boolean> {
+    return this.#hasChanged("ROOM REMOVE", oneTopic(room), named(person));
+  }
+
+  /** Returns up to 1,000 of a room's participants, sorted by name. `count` is the number on all pages. */
+  async participants(room: string, options: PageOptions = {}): Promise<Page<Participant> & { count: number }> {
+    const where = paging(options, named);
+    const answer = await this.#read(line(["ROOM LIST", oneTopic(room)], where));
+    const page = answer.document<Paged & { participants: ParticipantFields[]; count: number }>();
+    return { items: page.participants.map(participantOf), nextAfter: page.next_after, count: page.count };
+  }
+
+  /** Returns a page of all rooms, sorted by name. */
+  async rooms(options: PageOptions = {}): Promise<Page<Room>> {
+    const answer = await this.#read(line(["ROOMS"], paging(options, cursor)));
+    const page = answer.document<Paged & { rooms: { room: string; participants: number; high_watermark: number }[] }>();
+    return {
+      items: page.rooms.map((of) => ({
+        topic: of.room,
+        participants: of.participants,
+        highWatermark: of.high_watermark,
+      })),
+      nextAfter: page.next_after,
+    };
+  }
+
+  /** Stops `other` from writing to `person`, except in rooms. Returns `false` if `other` was blocked already. */
+  async block(person: string, other: string): Promise<boolean> {
+    return this.#hasChanged("BLOCK", named(person), named(other));
+  }
+
+  /** Lets `other` write to `person` again. Returns `false` if `other` was not blocked. */
+  async unblock(person: string, other: string): Promise<boolean> {
+    return this.#hasChanged("UNBLOCK", named(person), named(other));
+  }
+
+  /**
+   * Makes all gateways close a user's sockets, and refuse the user's tokens so far. Takes up to a second, so that a
+   * token which is signed afterwards is valid.
+   */
+  async removeUser(person: string): Promise<void> {
+    const [removal] = (await this.#change(line(["REMOVE", named(person)]))).document<[{ at_ms: number }]>();
+    // A token's `iat` has only whole seconds, and a timer can fire a millisecond early.
+    await sleep(1_001 - (removal.at_ms % 1_000));
+  }
+
+  /**
+   * Deletes a person's conversations with both sides' messages, removes the person from all rooms, and drops the blocks
+   * by and against them. With `rooms`, also deletes what the person wrote in rooms.
+   *
+   * Call `removeUser` first. If a conversation is protected against deletion, the call erases all others, and then
+   * throws `Refused` with the code `delete_denied`.
+   */
+  async eraseUser(person: string, { rooms, ...others }: { rooms?: boolean } = {}): Promise<Erased> {
+    refuseOthers(others, "eraseUser");
+    // `REMOVED` needs the right to read all topics. Without that right, the list would silently omit conversations.
+    await this.#read(line(["REMOVED", named(person)]));
+    const counts = await this.#eraseRows(line(["ERASE", named(person)], { messages: Boolean(rooms) }));
+    return { conversations: await this.#deleteConversations(person), ...counts };
+  }
+
+  async #eraseRows(command: string): Promise<Omit<Erased, "conversations">> {
+    const counts = { rooms: 0, blocks: 0, messages: 0 };
+    try {
+      for (let hasMore = true; hasMore; ) {
+        const step = (await this.#change(command)).document<typeof counts & { more: boolean }>();
+        for (const name of ["rooms", "blocks", "messages"] as const) counts[name] += step[name];
+        hasMore = step.more;
+      }
+    } catch (error) {
+      // A cluster before log format 7 has no rooms or blocks.
+      if (!["unknown", "needs_upgrade"].includes(codeOf(error))) throw error;
+    }
+    return counts;
+  }
+
+  async #deleteConversations(person: string): Promise<number> {
+    const deleted = new Set<string>();
+    let protectedTopic: string | undefined;
+    const remove = async ({ topic }: Conversation) => {
+      try {
+        await this.#change(line(["TOPIC", topic], { delete: true, id: newId() }));
+        deleted.add(topic);
+      } catch (error) {
+        if (codeOf(error) !== "delete_denied") throw error;
+        protectedTopic = topic;
+      }
+    };
+    // A new message moves its conversation to the top of the list, where the first pass can miss it.
+    for (let pass = 0; pass < 2; pass++) {
+      let after: string | undefined;
+      do {
+        const page = await this.#list(person, { after, limit: MAX_CONVERSATIONS });
+        await Promise.all(page.items.map(remove));
+        after = page.nextAfter ?? undefined;
+      } while (after);
+    }
+    if (protectedTopic)
+      throw new Refused(`delete_denied: ${protectedTopic} is protected against deletion; allow that, and erase again`);
+    return deleted.size;
+  }
+
+  #listWithRooms(person: string, options: Record<string, unknown>): Promise<Page<Conversation>> {
+    return this.#list(person, { ...options, rooms: true }).catch((error) => {
+      if (codeOf(error) !== "usage") throw error;
+      // A node of 0.4.0 does not know `--rooms`. Any other mistake is refused again.
+      return this.#list(person, options);
+    });
+  }
+
+  async #list(person: string, options: Record<string, unknown>): Promise<Page<Conversation>> {
+    const answer = await this.#read(line(["CONVERSATIONS", named(person)], options));
+    const page = answer.document<Paged & { conversations: ConversationFields[] }>();
+    return { items: page.conversations.map(conversationOf), nextAfter: page.next_after };
+  }
+
+  async #hasChanged(...words: (string | number)[]): Promise<boolean> {
+    return (await this.#change(line(words))).word(2) === "true";
+  }
+
+  #change(command: string): Promise<Answer> {
+    return (this.#client ?? defaultClient()).cluster.ask(command, { changes: true });
+  }
+
+  #read(command: string): Promise<Answer> {
+    return (this.#client ?? defaultClient()).cluster.ask(command, { reads: true });
+  }
+}
+
+interface Paged {
+  next_after: string | null;
+}
+
+function named(person: string): string {
+  checkPerson(person);
+  return required(person, "a person's name");
+}
+
+function whole(number: number): number {
+  if (Number.isSafeInteger(number) && number >= 0) return number;
+  throw new RangeError(`an offset or a limit is a whole number from 0 up, not ${inspect(number)}`);
+}
+
+function optional(number: number | undefined): number | undefined {
+  return number === undefined ? undefined : whole(number);
+}
+
+/** Checks `after`, which can be longer than `word` allows. */
+function cursor(after: string): string {
+  if (/^\P{White_Space}+$/u.test(after)) return after;
+  throw new RangeError(`after takes the nextAfter of the previous page, not ${inspect(after)}`);
+}
+
+function paging({ after, limit, ...others }: PageOptions, encode: (after: string) => string) {
+  refuseOthers(others, "a page");
+  return { after: after === undefined || after === null ? undefined : encode(after), limit: optional(limit) };
+}
+
+function jsonOf(topic: string, data: unknown): string {
+  if (typeof data === "string") return JSON.stringify(data);
+  const [, body] = encodedFor(topic, "data", data);
+  if (typeof body === "string" && data !== undefined) return body;
+  throw new TypeError("a person sends a text or a JSON value, not bytes or undefined");
+}
