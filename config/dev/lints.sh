@@ -86,7 +86,7 @@ check_libraries() {
     PYTHONPATH=node/sdk/python lint-imports --no-cache --no-logo node/sdk/importlinter.toml &&
     mypy --strict --cache-dir target/mypy --python-version 3.10 node/sdk/python/wiber &&
     MYPYPATH=node/sdk/python mypy --strict --cache-dir target/mypy node/sdk/tests node/package/*.py end2end/installed/*.py &&
-    (cd node/sdk && biome ci --error-on-warnings && tsc)
+    (cd node/sdk && biome ci --error-on-warnings && tsc && tsc --project examples/chat)
 }
 
 check_site() {

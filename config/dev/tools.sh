@@ -179,7 +179,7 @@ find_old_glibc() {
 need_npm() {
   has npm || die "Node is missing. Install Node 20 or later (https://nodejs.org, or your system's packages), then run this again."
   local folder kept
-  for folder in ${*:-end2end end2end/clients node/sdk}; do
+  for folder in ${*:-end2end end2end/clients node/sdk node/sdk/examples/chat}; do
     kept=$folder/node_modules/.installed-lock.json
     cmp -s $folder/package-lock.json "$kept" ||
       step npm "Installing the npm packages of $folder" npm ci --prefix $folder --no-audit --no-fund

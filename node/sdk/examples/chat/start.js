@@ -1,0 +1,48 @@
+// Starts a Wiber cluster in the current folder, and then the backend. Ctrl-C ends both, and keeps the messages.
+// In production, run Wiber as a service, and server/main.js by itself.
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import { fileURLToPath } from "node:url";
+
+const { WIBER_APP_PORT = "8000", NODE_DATA_ROOT = ".data" } = process.env;
+const FLAGS = `--app-port ${WIBER_APP_PORT} --app-recovery-needs-history --app-queue chat --bind 127.0.0.1`;
+
+/** @type {import("node:child_process").ChildProcess[]} */
+const children = [];
+let isStopping = false;
+
+/**
+ * Starts a program in its own process group, so that Ctrl-C reaches only this script.
+ * @param {string} program
+ * @param {string[]} words
+ */
+function start(program, words, env = process.env) {
+  const child = spawn(program, words, { env, detached: true, stdio: ["ignore", "pipe", "inherit"] });
+  children.unshift(child);
+  child.once("exit", (code) => stop(code ?? 1));
+  return createInterface(child.stdout).on("line", console.log);
+}
+
+/**
+ * Ends the backend first, because its running jobs need the cluster.
+ * @param {number} exitCode
+ */
+async function stop(exitCode) {
+  if (isStopping) return;
+  isStopping = true;
+  process.exitCode = exitCode;
+  for (const child of children) if (child.kill("SIGTERM")) await once(child, "exit");
+}
+
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => stop(0));
+
+start("wiber", ["up", "--no-open", ...FLAGS.split(" ")]).on("line", (line) => {
+  if (!line.startsWith("Nodes: ") || isStopping) return;
+  start(process.execPath, [fileURLToPath(import.meta.resolve("./server/main.js"))], {
+    WIBER_APP_SECRET_FILE: `${NODE_DATA_ROOT}/app.secret`,
+    ...process.env,
+    WIBER_ADDR: line.match(/(?<= at )[^,]+/g)?.join(),
+  });
+});
