@@ -6,6 +6,7 @@
 //! | [`session`], [`cursor`] | run a socket's commands, and deliver its subscriptions |
 //! | [`store`] | the only way to the cluster. Each method takes the [`user`] |
 //! | [`roster`], [`mailbox`] | find the sockets for presence, typing, news and removals |
+//! | [`news`], [`room_followers`] | tell users of changes in their conversations and rooms |
 //! | [`keys`], [`token`], [`rights`], [`limits`] | who a user is, and what that user may do |
 //! | [`warnings`] | tell the operator once that a token may not do what its author expects |
 //! | [`wire`], [`payload`], [`position`], [`refusal`] | the protocol's messages, data, epochs and codes |
@@ -19,6 +20,7 @@ mod payload;
 mod port;
 mod refusal;
 mod rights;
+mod room_followers;
 mod roster;
 mod routes;
 mod session;
@@ -46,6 +48,7 @@ use wiber_net::pending::PendingLogins;
 use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store};
 use crate::{
     app_figures::AppFigures,
+    app_queue::AppQueueBegun,
     cluster::Cluster,
     connections::Connections,
     http,
@@ -125,6 +128,7 @@ pub(crate) struct AppPort {
 /// The parts of the gateway that the port works with.
 pub(crate) struct GatewayParts {
     pub client: Client,
+    pub app_queue: AppQueueBegun,
     pub messages: Messages,
     pub cluster: Cluster,
     /// The port has its own connection limits, so that users cannot use up the backend's connections or memory.
@@ -167,7 +171,7 @@ impl AppPort {
     }
 
     /// Serves users until the gateway closes.
-    pub(crate) fn start(self, parts: GatewayParts) -> Arc<AppFigures> {
+    pub(crate) fn start(self, parts: GatewayParts) -> (Arc<AppFigures>, Arc<People>) {
         let (figures, max_sockets) = (Arc::<AppFigures>::default(), parts.connections.limits.waiting);
         figures.max_sockets.store(max_sockets, Relaxed);
         let port = Arc::new_cyclic(|port: &Weak<Port>| {
@@ -186,7 +190,7 @@ impl AppPort {
                 store: Store::new(
                     parts.messages,
                     parts.client,
-                    people,
+                    (people.into(), parts.app_queue),
                     parts.cluster,
                     figures.clone(),
                     self.recovery_needs_history,
@@ -206,6 +210,7 @@ impl AppPort {
         tokio::spawn(parts.closing.clone().run_until_cancelled_owned(upkeep));
         let health = port.clone().watch_health();
         tokio::spawn(parts.closing.clone().run_until_cancelled_owned(health));
+        let people = port.store.people.clone();
         let router = routes::router(port, parts.sockets);
         tokio::spawn(http::serve(
             self.listener,
@@ -214,6 +219,6 @@ impl AppPort {
             router,
             parts.closing,
         ));
-        figures
+        (figures, people)
     }
 }

@@ -13,6 +13,7 @@ use wiber_telemetry::log::LogFormat;
 
 use crate::{
     app_port::{AppPort, AppPortError, AppPortOptions, GatewayParts},
+    app_queue::AppQueueOptions,
     cluster::Cluster,
     connection_limits::ConnectionLimits,
     connections::{Connection, Connections},
@@ -25,6 +26,7 @@ use crate::{
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
     notices::Notices,
+    people::PresenceLookup,
     reach::{Https, Keyring, ReachOptions, TokenCommand, TokenError},
     request,
     supervisor::{Launcher, NodesStarted, Supervisor},
@@ -47,6 +49,8 @@ pub(crate) struct GatewayOptions {
     pub(crate) tokens: TokenCommand,
     #[command(flatten)]
     app_port: AppPortOptions,
+    #[command(flatten)]
+    app_queue: AppQueueOptions,
     /// Directory that contains the data directory of each node
     #[arg(
         long,
@@ -132,6 +136,7 @@ pub(crate) struct Gateway {
     tls: Option<Https>,
     access: http::Access,
     pub(crate) app_port: Option<AppPort>,
+    app_queue: AppQueueOptions,
     /// The login links for the tokens that were created during this start, one link per line.
     pub(crate) new_login_links: Option<String>,
     config: ClusterConfig,
@@ -196,6 +201,7 @@ impl Gateway {
                 own_port: address.port(),
             },
             app_port,
+            app_queue: options.app_queue,
             new_login_links,
             config,
             launcher,
@@ -272,9 +278,11 @@ impl Gateway {
         let player = ScenarioPlayer::new(faults, client.clone());
         let messages = Messages::new(&client, cluster.clone(), Connection::new(&connections, None));
         let sockets = Sockets::new(self.ping_interval, closing.clone());
-        let app_figures = self.app_port.zip(of_users).map(|(port, connections)| {
+        let app_queue = self.app_queue.start(client.clone(), &closing);
+        let started = self.app_port.zip(of_users).map(|(port, connections)| {
             port.start(GatewayParts {
-                client,
+                client: client.clone(),
+                app_queue,
                 messages: messages.clone(),
                 cluster: cluster.clone(),
                 connections,
@@ -284,8 +292,10 @@ impl Gateway {
                 closing: closing.clone(),
             })
         });
+        let (app_figures, people) = started.unzip();
         let state = request::GatewayState {
             app_figures,
+            presence: PresenceLookup::new(people, client, messages.feeds.witness.clone()),
             recordings,
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),

@@ -33,6 +33,7 @@
 mod activity;
 mod app_figures;
 mod app_port;
+mod app_queue;
 mod batch_message;
 mod cluster;
 mod connection_limits;

@@ -2,6 +2,7 @@
 //! *news*), removed users, and which users are present or typing. The number of connections to the nodes does not
 //! depend on the number of users.
 
+mod lookup;
 mod presence;
 
 use std::{
@@ -21,17 +22,16 @@ use tokio::{
 };
 use wiber_client::{Client, Relay, RelayEvent, calls::CallError, witness::Witness};
 use wiber_feeds::{NewsEvent, follow_news};
-pub(crate) use wiber_protocol::people::News;
 use wiber_protocol::{
-    calls::{Call, Changes, Reply, Summary},
-    conversation::{people_of, sorted_topic},
+    calls::{Call, Changes, Reply},
     denial,
     gateway::UserOutage,
     people::Removal,
+    rooms::ParticipantPage,
 };
 
-pub(crate) use self::presence::SocketIdentity;
 use self::presence::{NoticeKind, Presence};
+pub(crate) use self::{lookup::PresenceLookup, presence::SocketIdentity};
 
 /// Changes to presence are batched for this long.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,17 +44,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// An event that the gateway forwards to its sockets, if it concerns any of them.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
-    /// A conversation of `user` has changed.
-    News {
-        user: &'a str,
-        news: &'a News,
-        is_quiet: bool,
-        summary: Option<&'a Arc<Summary>>,
-    },
-    /// A topic has become a queue.
-    Queue(&'a str),
-    /// Some news was lost, so all users must list their conversations again.
-    NewsLost,
+    /// Conversations, rooms or blocks have changed, topics have become queues, or news were lost.
+    News(&'a Changes),
     /// Some users were removed. Call [`People::is_removed`] to check a particular user.
     Removal,
     /// News and removals are overdue, so all users must look for another gateway.
@@ -119,6 +110,8 @@ struct Shared {
     removals: Mutex<HashMap<[u8; 16], i64>>,
     /// Whether the gateway has begun to follow changes to conversations. `admit` waits until this is true.
     follows_news: watch::Sender<bool>,
+    /// The log index up to which the sink has got all news.
+    news_index: watch::Sender<u64>,
     is_stale: AtomicBool,
     /// Why the last request for news has failed, if it has.
     failure: Mutex<Option<CallError>>,
@@ -172,6 +165,7 @@ impl People {
             is_stale: AtomicBool::new(false),
             failure: Mutex::default(),
             follows_news: watch::Sender::new(false),
+            news_index: watch::Sender::new(0),
             presence: Mutex::new(Presence::new(rand::random())),
             presence_changed: Notify::new(),
             presence_caught_up: Notify::new(),
@@ -209,6 +203,19 @@ impl People {
             .covers(iat_s)
             .then_some(admission)
             .ok_or(NotAdmitted::Removed)
+    }
+
+    /// Watches the log index up to which the sink has got all news.
+    pub(crate) fn news_index(&self) -> watch::Receiver<u64> {
+        self.shared.news_index.subscribe()
+    }
+
+    /// Sets [`wiber_protocol::rooms::Participant::present`] in a page of a room.
+    pub(crate) fn add_presence(&self, room: &str, page: &mut ParticipantPage) {
+        let presence = self.shared.presence.lock();
+        for participant in &mut page.participants {
+            participant.present = Some(presence.has_user(room, &participant.user));
+        }
     }
 
     /// Returns whether news and removals are [overdue](wiber_client::witness::STALE_AFTER).
@@ -288,7 +295,7 @@ impl Shared {
             NewsEvent::Page(page) => {
                 (*self.failure.lock(), failures) = (None, 0);
                 self.follows_news.send_replace(true);
-                self.dispatch_news(page, &sink);
+                self.dispatch_news(&page, &sink);
             }
             NewsEvent::Failed(error) => {
                 failures += 1;
@@ -305,12 +312,15 @@ impl Shared {
                     sink(Event::Stale);
                 }
             }
-            NewsEvent::Rewound => self.removals.lock().clear(),
+            NewsEvent::Rewound => {
+                self.removals.lock().clear();
+                self.news_index.send_replace(0);
+            }
         };
         follow_news(&self.client, &witness, has_users, handle).await;
     }
 
-    fn dispatch_news(&self, page: Changes, sink: &Sink) {
+    fn dispatch_news(&self, page: &Changes, sink: &Sink) {
         for Admission { key, removed_ms } in page.removals.iter().map(Admission::from) {
             let mut removals = self.removals.lock();
             let known = removals.entry(key).or_default();
@@ -321,28 +331,9 @@ impl Shared {
         }
         if page.lost {
             tracing::warn!("this gateway has missed news of conversations; its users will list them again");
-            sink(Event::NewsLost);
         }
-        for name in &page.queues {
-            sink(Event::Queue(name));
-        }
-        let rows: Vec<_> = page.rows.into_iter().map(Arc::new).collect();
-        for &(ref news, is_quiet) in &page.news {
-            let summary =
-                (rows.binary_search_by_key(&&*news.channel, |row| &row.topic).ok()).map(|at| &rows[at]);
-            // A conversation's topic names its two users in sorted order. Skip a topic with the names reversed: the
-            // users have no right to read it, so they must not be notified.
-            if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
-                for user in &people[usize::from(people[0] == people[1])..] {
-                    sink(Event::News {
-                        user,
-                        news,
-                        is_quiet,
-                        summary,
-                    });
-                }
-            }
-        }
+        sink(Event::News(page));
+        self.news_index.send_replace(page.next.log_index);
     }
 
     async fn exchange_presence(self: Arc<Self>, sink: Sink) {

@@ -40,6 +40,7 @@ pub(crate) struct GatewayState {
     pub(crate) messages: Messages,
     /// `None` without `--app-port`.
     pub(crate) app_figures: Option<Arc<crate::app_figures::AppFigures>>,
+    pub(crate) presence: crate::people::PresenceLookup,
     pub(crate) trends: crate::trends::Trends,
     pub(crate) sample: Arc<crate::sample::Sample>,
     pub(crate) notices: Arc<crate::notices::Notices>,

@@ -9,6 +9,7 @@ use std::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wiber_protocol::{
     calls::{Call, Changes, Declined, NewMessage, Reply},
+    conversation::people_of,
     people::NewsPosition,
     record::LARGEST_BODY_BYTES,
 };
@@ -132,7 +133,7 @@ impl Client {
         let (mut changes, mut cluster) = ask(after, with_rows)
             .await
             .inspect_err(|_| cursor.detour = None)?;
-        if !with_rows && !changes.news.is_empty() && wants_rows() {
+        if !with_rows && (!changes.news.is_empty() || !changes.events.is_empty()) && wants_rows() {
             (changes, cluster) = ask(after, true).await?;
         }
         if cursor.place.as_ref().is_some_and(|(_, known)| *known != cluster) {
@@ -157,7 +158,10 @@ impl Client {
 
 /// Returns whether nodes before 0.5.0 can take the message as a publish.
 pub(crate) fn is_plain(message: &NewMessage) -> bool {
-    message.user.is_none() && message.seen.is_none() && !message.is_quiet
+    message.user.is_none()
+        && message.seen.is_none()
+        && !message.is_quiet
+        && people_of(&message.topic).is_some()
 }
 
 fn is_users_message(call: &Call) -> bool {

@@ -5,13 +5,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    calls::{Declined, NewMessage, Position},
-    conversation::{ConversationPage, HEADER_SENDER, Mark, topic_of},
+    calls::{Call, Declined, NewMessage, Position, Reply},
+    conversation::{ConversationPage, HEADER_SENDER, Mark, check_person, people_of, topic_of},
     line::{ConversationCommand, ConversationQuery, ConversationReply, LineError},
+    rooms::check_room,
 };
 
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published, ReadError,
+    Client, DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published, ReadError, RoomError,
     backoff::Backoff,
     calls::{CallError, is_plain},
     gathered::Batchable,
@@ -19,7 +20,7 @@ use crate::{
     own_connection::{ask_node, judge_reply},
     read::ReadVerdict,
     reasons::{Reason, Reasons},
-    refusal::{UNKNOWN_SEEN, explain_answer},
+    refusal::{NOT_A_ROOM, NOT_PERMITTED, UNKNOWN_SEEN, explain_answer},
     wire::Wire,
 };
 
@@ -29,7 +30,7 @@ const READ_MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// [`crate::ClientOptions::keepalive`] intervals have passed.
 const KEEPALIVES_BEFORE_PROBE: u32 = 2;
 
-/// A message from one person to another, for [`Client::send_direct`].
+/// A message from one person to another or to a room, for [`Client::send_direct`].
 #[derive(Clone, Debug)]
 pub struct DirectMessage {
     message: NewMessage,
@@ -41,7 +42,16 @@ impl DirectMessage {
     /// Creates a message. It is stored as `<from>: <text>` with the header `sender`. The prefix shows the sender even
     /// to a reader that gets no headers. Fails if a name is empty or too long, or if the text is only white space.
     pub fn new(from: &str, to: &str, text: &str) -> Result<Self, LineError> {
-        let topic = topic_of(from, to)?;
+        Self::with_topic(from, topic_of(from, to)?, text)
+    }
+
+    /// Creates a message of a participant in a room.
+    pub fn in_room(from: &str, room: &str, text: &str) -> Result<Self, LineError> {
+        check_room(room).and(check_person(from))?;
+        Self::with_topic(from, room.to_owned(), text)
+    }
+
+    fn with_topic(from: &str, topic: String, text: &str) -> Result<Self, LineError> {
         if text.trim().is_empty() {
             return Err(LineError::Usage("the message is empty"));
         }
@@ -116,6 +126,8 @@ impl Client {
             Err(CallError::OldNodes) if is_plain(&new) => Box::pin(self.send_to_old_nodes(&new, until)).await,
             Err(CallError::OldNodes) => rejected("ERR unknown"),
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => rejected(UNKNOWN_SEEN),
+            Err(CallError::Declined(Declined::Denied)) => rejected(NOT_PERMITTED),
+            Err(CallError::Declined(Declined::NotARoom)) => rejected(NOT_A_ROOM),
             Err(error @ CallError::Declined(Declined::NeedsFormat)) => {
                 rejected(&format!("ERR needs_upgrade {error}"))
             }
@@ -138,11 +150,36 @@ impl Client {
         Ok(published)
     }
 
-    /// Records that `person` has read the conversation `topic` up to `offset`, and returns the marker's resulting
+    /// Records that `person` has read the conversation or room `topic` up to `offset`, and returns the marker's resulting
     /// offset. The marker never moves backwards or past the end. So `u64::MAX` marks everything as read, and a call is
     /// safe to repeat. Concurrent calls share one connection and one commit.
     pub async fn mark_read(&self, topic: &str, person: &str, offset: u64) -> Result<u64, ReadError> {
         let (topic, person) = (topic.to_owned(), person.to_owned());
+        if people_of(&topic).is_none() {
+            // Only a node knows who is in a room, and its refusal would fail all markers of a shared command.
+            let position = Position {
+                offset,
+                epoch: String::new(),
+            };
+            let marked = self
+                .call_as_backend(
+                    Call::Read {
+                        topic,
+                        person,
+                        position,
+                    },
+                    Reply::read,
+                )
+                .await;
+            return marked.map_err(|error| match error {
+                RoomError::Invalid(error) => error.into(),
+                RoomError::Declined(_) => LineError::NOT_A_PARTICIPANT.into(),
+                RoomError::Rejected(line) => {
+                    ReadError::Rejected(line.replacen("ERR not_stored ", "ERR not_marked ", 1))
+                }
+                RoomError::Unconfirmed(reasons) => ReadError::Unavailable(reasons),
+            });
+        }
         Box::pin(self.inner.marks.ask(
             &self.inner,
             Mark {
@@ -156,9 +193,15 @@ impl Client {
 
     /// Returns one page of a person's conversations, newest first, with their last messages and unread counts.
     pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
-        let line = ConversationCommand::List(query.clone()).line()?.into();
-        let judge = |Answer { reply, .. }| judge_reply(&reply, parse_page);
-        self.inner.ask_in_turn(&line, query.consistency, judge).await
+        let ask = async |query: ConversationQuery| {
+            let (consistency, line) = (query.consistency, ConversationCommand::List(query).line()?.into());
+            let judge = |Answer { reply, .. }| judge_reply(&reply, parse_page);
+            self.inner.ask_in_turn(&line, consistency, judge).await
+        };
+        match ask(query.clone()).await {
+            Err(error) if query.rooms && lacks_rooms(&error) => ask(without_rooms(query)).await,
+            page => page,
+        }
     }
 
     /// Returns a watch that yields one page of a person's conversations, and yields it again whenever it changes.
@@ -167,6 +210,8 @@ impl Client {
         probe.after = Some("0-end".to_owned());
         Ok(ConversationWatch {
             line: ConversationCommand::Watch(query.clone()).line()?,
+            older_line: (ConversationCommand::Watch(without_rooms(query)).line().ok())
+                .filter(|_| query.rooms),
             probe: ConversationCommand::List(probe).line()?,
             client: self.clone(),
             node: self.inner.preferred_node(),
@@ -193,6 +238,18 @@ impl Client {
         }
     }
 
+    async fn begin_watch(
+        &self,
+        node: usize,
+        line: &[u8],
+        older_line: Option<&[u8]>,
+    ) -> ReadVerdict<(ConversationPage, Wire)> {
+        match (self.ask_on_new_connection(node, line).await, older_line) {
+            (Err(error), Some(line)) if lacks_rooms(&error) => self.ask_on_new_connection(node, line).await,
+            (answer, _) => answer,
+        }
+    }
+
     /// Sends `line` on a new connection, so that waiting for the answer delays no other command.
     async fn ask_on_new_connection(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
         ask_node(&self.inner, node, None, line, parse_page).await
@@ -203,6 +260,8 @@ impl Client {
 pub struct ConversationWatch {
     client: Client,
     line: Vec<u8>,
+    /// The line for a node that knows no rooms.
+    older_line: Option<Vec<u8>>,
     /// A request that tests whether a node is up to date. It is a strong read of an empty page, which only an
     /// up-to-date node answers. The request needs no access right.
     probe: Vec<u8>,
@@ -227,14 +286,17 @@ impl ConversationWatch {
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
                 },
-                None => Box::pin(self.client.ask_on_new_connection(self.node, &self.line))
-                    .await?
-                    .map(|(reply, wire)| {
-                        let (client, node, probe) = (self.client.clone(), self.node, self.probe.clone());
-                        let outdated = tokio::spawn(async move { client.await_outdated(node, &probe).await });
-                        self.connection = Some((wire, AbortOnDropHandle::new(outdated)));
-                        reply
-                    }),
+                None => Box::pin(
+                    self.client
+                        .begin_watch(self.node, &self.line, self.older_line.as_deref()),
+                )
+                .await?
+                .map(|(reply, wire)| {
+                    let (client, node, probe) = (self.client.clone(), self.node, self.probe.clone());
+                    let outdated = tokio::spawn(async move { client.await_outdated(node, &probe).await });
+                    self.connection = Some((wire, AbortOnDropHandle::new(outdated)));
+                    reply
+                }),
             };
             match reply {
                 Ok(page) => {
@@ -248,6 +310,17 @@ impl ConversationWatch {
         }
         Err(ReadError::Unavailable(inner.format_reasons(&reasons)))
     }
+}
+
+/// Returns whether a node before 0.5.0 has refused the option `--rooms`. Its cluster has no rooms.
+fn lacks_rooms(error: &ReadError) -> bool {
+    matches!(error, ReadError::Rejected(line) if line.starts_with("ERR usage: CONVERSATIONS"))
+}
+
+fn without_rooms(query: &ConversationQuery) -> ConversationQuery {
+    let mut query = query.clone();
+    query.rooms = false;
+    query
 }
 
 fn parse_page(line: &str) -> Option<ConversationPage> {

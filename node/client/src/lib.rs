@@ -77,6 +77,7 @@ mod refusal;
 mod relay;
 mod request;
 mod revoke;
+mod rooms;
 mod schedules;
 #[cfg(feature = "tls")]
 mod secure;
@@ -98,11 +99,13 @@ use std::sync::{
 };
 
 pub use bytes::Bytes;
+pub use rooms::RoomError;
 /// The formats and limits of the protocol. Re-exported, so that programs need not depend on `wiber_protocol`
 /// themselves.
 pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
+    calls::Declined,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     conversation::{Conversation, ConversationPage, LastMessage},
     job::{
@@ -123,6 +126,7 @@ pub use wiber_protocol::{
     },
     progress::Harm,
     record::Delay,
+    rooms::{Grant, History, ListedRoom, Participant, ParticipantPage, Right, RightSet, RoomPage},
     schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, ScheduleRun, Times},
     settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},
     topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
@@ -156,7 +160,7 @@ pub use crate::{
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     origin::Restart,
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
-    people::{NewsFeed, UserError},
+    people::{ErasedUser, NewsFeed, UserError},
     publish::{DEFAULT_PUBLISH_DEADLINE, NewJob, Publish, PublishError, Published},
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,

@@ -5,13 +5,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
+    calls::{Call, Declined, Reply},
     gateway::Refusing,
     line::{Consistency, ConversationQuery, LineError},
     people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
 };
 
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, ReadError, TopicError,
+    Client, DEFAULT_PUBLISH_DEADLINE, ReadError, RoomError, TopicError,
     attempts::{GaveUp, Idempotency, Outcome},
     dialer::ClusterId,
     gathered::Batchable,
@@ -25,7 +26,7 @@ use crate::{
 #[non_exhaustive]
 pub enum UserError {
     /// The name is invalid, a right is missing, or an operator must act first.
-    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_removed "))]
+    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_removed ").trim_start_matches("not_stored "))]
     Rejected(String),
     /// No node confirmed the change. It might still have taken effect.
     #[error("no node has confirmed the change, so try again: {0}")]
@@ -39,6 +40,20 @@ impl From<ReadError> for UserError {
             error => Self::Rejected(error.to_string()),
         }
     }
+}
+
+/// What [`Client::erase_user`] has deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErasedUser {
+    /// The number of deleted conversations.
+    pub conversations: u64,
+    /// The number of rooms that the person has left.
+    pub rooms: u64,
+    /// The number of dropped blocks by and against the person.
+    pub blocks: u64,
+    /// The number of deleted messages in rooms.
+    pub messages: u64,
 }
 
 /// A request for the most recent removal of the user with this name.
@@ -102,13 +117,45 @@ impl Client {
             .await
     }
 
-    /// Deletes all conversations of a person, including the messages and read markers of both sides. Returns the number
-    /// of deleted conversations. If a conversation is protected against deletion, the call deletes all other
-    /// conversations, and then fails with an error that names the protected conversation.
+    /// Like [`Self::erase_user`] without the messages in rooms. Returns the number of deleted conversations.
     pub async fn erase_conversations(&self, person: &str) -> Result<u64, UserError> {
+        Ok(self.erase_user(person, false).await?.conversations)
+    }
+
+    /// Takes a person out of all rooms, drops the blocks by and against them, and deletes all their conversations with the
+    /// messages of both sides. With `in_rooms`, also deletes what they wrote in rooms. If a topic is protected against
+    /// deletion, the call deletes all the rest, and then fails with an error that names that topic.
+    pub async fn erase_user(&self, person: &str, in_rooms: bool) -> Result<ErasedUser, UserError> {
         // Call `removal_of` only to check the caller's rights: it fails unless the caller has the right to read
-        // everything. Without that right, the listing below would silently omit conversations.
+        // everything. Without that right, the listing of conversations would silently omit some.
         self.removal_of(person).await?;
+        let mut erased = ErasedUser::default();
+        let conversations = self.delete_conversations(person).await;
+        loop {
+            let call = Call::Erase {
+                person: person.to_owned(),
+                messages: in_rooms,
+            };
+            let step = match self.call_as_backend(call, Reply::erased).await {
+                Ok(step) => step,
+                // Nodes before 0.5.0 have no rooms.
+                Err(RoomError::Declined(Declined::NeedsFormat)) => break,
+                Err(RoomError::Unconfirmed(reasons)) => return Err(UserError::Unconfirmed(reasons)),
+                Err(RoomError::Rejected(line)) => return Err(UserError::Rejected(line)),
+                Err(error) => return Err(UserError::Rejected(error.to_string())),
+            };
+            erased.rooms += step.rooms;
+            erased.blocks += step.blocks;
+            erased.messages += step.messages;
+            if !step.more {
+                break;
+            }
+        }
+        erased.conversations = conversations?;
+        Ok(erased)
+    }
+
+    async fn delete_conversations(&self, person: &str) -> Result<u64, UserError> {
         let (mut query, mut erased, mut protected) = (ConversationQuery::new(person), 0, None);
         // Make two passes, because a new message moves its conversation to the top of the list, where the first pass
         // can miss it.

@@ -7,6 +7,8 @@ use wiber_protocol::line::Reply;
 use crate::link::OLDER_FORMAT;
 
 pub(crate) const UNKNOWN_SEEN: &str = "ERR unknown_seen";
+pub(crate) const NOT_PERMITTED: &str = "ERR not_permitted";
+pub(crate) const NOT_A_ROOM: &str = "ERR not_a_room";
 const UNSUPPORTED_TEXT: &str = "ERR unsupported";
 
 /// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
@@ -54,6 +56,12 @@ pub enum Refusal {
          send the message with its newest offset if it is missing"
     )]
     UnknownSeen,
+    /// The sender of a [`crate::DirectMessage`] is blocked, is not in the room, or lacks the right `pub` there.
+    #[error("the sender is blocked, is not in the room, or lacks the right `pub` there")]
+    NotPermitted,
+    /// The topic of [`crate::DirectMessage::in_room`] is no room.
+    #[error("the topic is no room; add a participant first")]
+    NotARoom,
 }
 
 fn describe_key_value(offset: u64) -> String {
@@ -77,6 +85,8 @@ impl Refusal {
             Reply::NoSuchGroup { .. } => Self::NoQueue,
             _ if line == OLDER_FORMAT => Self::OlderFormat,
             _ if line == UNSUPPORTED_TEXT => Self::Unsupported,
+            _ if line == NOT_PERMITTED => Self::NotPermitted,
+            _ if line == NOT_A_ROOM => Self::NotARoom,
             _ if line == UNKNOWN_SEEN => Self::UnknownSeen,
             _ => return None,
         })

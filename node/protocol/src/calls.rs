@@ -8,6 +8,7 @@
 //! answer  = length: u32 · number: varint · leader · cost · reply
 //! ```
 
+mod declined;
 mod epoch;
 mod listable;
 
@@ -16,14 +17,19 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 pub use self::{
+    declined::Declined,
     epoch::{Absence, Deletions, Epoch, Origin},
     listable::{Listable, matches_wildcard},
 };
 use crate::{
     codec::{Compact, DecodeError, Fixed, Reader, Wire},
-    conversation::{Conversation, LastMessage, check_person, people_of, side_of, sorted_topic},
-    line::{LineError, check_id, check_topic},
+    conversation::{Conversation, LastMessage, check_person, people_of, sorted_topic, topic_of},
+    line::{LineError, check_id, check_participant, check_topic},
     people::{News, NewsKind, NewsPosition, Removal},
+    rooms::{
+        Access, Erased, Grant, Participant, ParticipantPage, Participation, Right, RoomEvent, RoomPage,
+        RoomSummary, check_room,
+    },
     wire,
 };
 
@@ -43,22 +49,33 @@ pub struct Position {
     pub epoch: String,
 }
 
+/// The user of an application for whom a gateway calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    pub person: String,
+    /// Whether the user's tokens grant the right that the call needs. That decides only outside rooms.
+    pub is_granted: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     Send(NewMessage),
-    /// Moves a user's read marker.
+    /// Moves a person's read marker in their own conversation, or in a room.
     Read {
         topic: String,
         person: String,
         position: Position,
     },
-    /// Asks where a user's subscription begins.
+    /// Checks that a user has a right, and asks where their subscription would begin.
     Open {
         topic: String,
+        caller: Caller,
+        right: Right,
         saved: Option<Position>,
     },
     History {
         topic: String,
+        caller: Caller,
         start: Start,
         epoch: String,
         limit: u64,
@@ -77,6 +94,57 @@ pub enum Call {
         after: Option<NewsPosition>,
         with_rows: bool,
     },
+    /// Adds a participant to a room, or replaces their grant.
+    Join {
+        room: String,
+        person: String,
+        grant: Grant,
+    },
+    /// Removes a participant. `is_own` is set if a user asks for it, and not the backend.
+    Leave {
+        room: String,
+        person: String,
+        is_own: bool,
+    },
+    Block {
+        blocker: String,
+        blocked: String,
+        holds: bool,
+        is_own: bool,
+    },
+    /// Deletes a message. A user can delete only their own.
+    Delete {
+        topic: String,
+        offset: u64,
+        caller: Option<Caller>,
+    },
+    /// Does one step of erasing a person's rows, and with `messages` what they wrote in rooms.
+    Erase {
+        person: String,
+        messages: bool,
+    },
+    /// Lists a room's participants, for the backend or for the participant `user`.
+    Participants {
+        room: String,
+        after: Option<String>,
+        limit: u64,
+        user: Option<String>,
+    },
+    Rooms {
+        after: Option<String>,
+        limit: u64,
+    },
+    /// Lists a person's rows in the rooms after the named one, from which a gateway derives their news. Only a page of
+    /// [`crate::rooms::MAX_PAGE`] rows can have a successor.
+    Participations {
+        person: String,
+        after: Option<String>,
+    },
+    /// Waits briefly for messages without a job in `queue`, and adds up to `limit` jobs. With 0, only gives the queue a position.
+    Announce {
+        queue: String,
+        limit: u64,
+    },
 }
 
 /// A person's message.
@@ -92,9 +160,11 @@ pub struct NewMessage {
     pub user: Option<Allowance>,
 }
 
-/// The work that a user's limits allow at the moment.
+/// What a user's tokens and limits allow at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
+    /// See [`Caller::is_granted`].
+    pub is_granted: bool,
     pub may_create: bool,
     /// Whether the node may read the log to find an earlier copy of the message.
     pub may_search: bool,
@@ -129,30 +199,21 @@ pub enum Reply {
     List(ListPage),
     Removal(Removal),
     News(Changes),
+    /// The change is in effect. `false` if it already was, which an earlier attempt of the same call may have caused.
+    Changed(bool),
+    Joined(Participant),
+    Erased(Erased),
+    Participants(ParticipantPage),
+    Rooms(RoomPage),
+    Participations(Vec<(Arc<str>, Participation)>),
 }
 
-/// Why a node has declined a call. The call has changed nothing, and another node would not help.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Declined {
-    #[error("users have no access to this topic")]
-    Denied,
-    #[error("the offset is not of this history")]
-    LostPosition,
-    #[error("the messages after `seen` are deleted or too many to search")]
-    CannotTell,
-    #[error("the message would create a topic")]
-    NeedsTopic,
-    #[error("the message needs a search of the log")]
-    NeedsSearch,
-    #[error("quiet messages need log format 7: run `wiber switch-format`")]
-    NeedsFormat,
-    #[error("the node is overloaded: try again later")]
-    Overloaded,
-}
-
-/// The offsets that a topic stores.
+/// The offsets that a topic stores for a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Opened {
+    pub access: Access,
+    /// The newest log entry that the answer takes into account.
+    pub log_index: u64,
     pub epoch: Epoch,
     pub log_start_offset: u64,
     pub high_watermark: u64,
@@ -185,18 +246,20 @@ pub struct StoredMessage {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListPage {
-    pub rows: Vec<Summary>,
+    pub rows: Vec<Conversation>,
     pub next_after: Option<String>,
     pub unread_total: u64,
 }
 
-/// A conversation as a list shows it. The arrays have an item for each [side](side_of).
+/// A conversation as a list shows it. The arrays have an item for each [side](crate::conversation::side_of).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     pub topic: Arc<str>,
     pub high_watermark: u64,
     pub read: [u64; 2],
     pub unread: [u64; 2],
+    /// Whether the person blocks the other one.
+    pub blocks: [bool; 2],
     pub last: Option<LastMessage>,
 }
 
@@ -207,10 +270,16 @@ pub struct Changes {
     pub news: Vec<(News, bool)>,
     /// The conversations in `news` as they are now, sorted by topic. Deleted ones are missing.
     pub rows: Vec<Summary>,
+    /// The changes of rooms and blocks, oldest first.
+    pub events: Vec<RoomEvent>,
+    /// The rooms in `events` as they were after their last event, sorted by topic. Deleted ones are missing.
+    pub rooms: Vec<RoomSummary>,
     /// The topics that have become queues. With `lost`, and before log format 3, all queues.
     pub queues: Vec<Arc<str>>,
     /// Whether earlier news are missing. Removals are never lost.
     pub lost: bool,
+    /// Whether the cluster has any room or block, so that lost news may have changed what a subscriber may do.
+    pub has_rooms: bool,
     pub removals: Vec<Removal>,
     pub next: NewsPosition,
 }
@@ -226,39 +295,39 @@ impl Summary {
             sorted_topic: sorted_topic(&self.topic),
             high_watermark: self.high_watermark,
             read: self.read[own],
-            read_by_other: self.read[other],
+            read_by_other: if self.blocks[other] { 0 } else { self.read[other] },
+            blocked: self.blocks[own],
             unread: self.unread[own],
             last: self.last.clone(),
+            ..Conversation::default()
         })
     }
 }
 
-/// Each method returns `None` for a reply of another kind.
-impl Reply {
-    pub fn read(self) -> Option<u64> {
-        let Self::Read(value) = self else { return None };
-        Some(value)
-    }
+/// Defines methods that return the value of one kind of [`Reply`], and `None` for any other kind.
+macro_rules! pickers {
+    ($($name:ident: $kind:ident($value:ty),)+) => {
+        impl Reply {
+            $(pub fn $name(self) -> Option<$value> {
+                let Self::$kind(value) = self else { return None };
+                Some(value)
+            })+
+        }
+    };
+}
 
-    pub fn opened(self) -> Option<Opened> {
-        let Self::Opened(value) = self else { return None };
-        Some(value)
-    }
-
-    pub fn history(self) -> Option<HistoryPage> {
-        let Self::History(value) = self else { return None };
-        Some(value)
-    }
-
-    pub fn list(self) -> Option<ListPage> {
-        let Self::List(value) = self else { return None };
-        Some(value)
-    }
-
-    pub fn removal(self) -> Option<Removal> {
-        let Self::Removal(value) = self else { return None };
-        Some(value)
-    }
+pickers! {
+    read: Read(u64),
+    opened: Opened(Opened),
+    history: History(HistoryPage),
+    list: List(ListPage),
+    removal: Removal(Removal),
+    changed: Changed(bool),
+    joined: Joined(Participant),
+    erased: Erased(Erased),
+    participants: Participants(ParticipantPage),
+    rooms: Rooms(RoomPage),
+    participations: Participations(Vec<(Arc<str>, Participation)>),
 }
 
 impl Call {
@@ -268,19 +337,39 @@ impl Call {
             Self::Send(message) => check_topic(&message.topic)
                 .and(check_person(&message.person))
                 .and(check_id(&message.id)),
-            Self::Read { topic, person, .. } if side_of(topic, person).is_none() => {
-                Err(LineError::NOT_A_PARTICIPANT)
-            }
-            Self::Read { topic, .. } | Self::Open { topic, .. } | Self::History { topic, .. } => {
+            Self::Read { topic, person, .. } => check_participant(topic, person),
+            Self::Open { topic, .. } | Self::History { topic, .. } | Self::Delete { topic, .. } => {
                 check_topic(topic)
             }
-            Self::List { person, .. } | Self::Removal(person) => check_person(person),
-            Self::News { .. } => Ok(()),
+            Self::List { person, .. }
+            | Self::Removal(person)
+            | Self::Erase { person, .. }
+            | Self::Participations { person, .. } => check_person(person),
+            Self::Join { room, person, .. } | Self::Leave { room, person, .. } => {
+                check_room(room).and(check_person(person))
+            }
+            Self::Block { blocker, blocked, .. } if blocker == blocked => {
+                Err(LineError::Usage("a person cannot block themselves"))
+            }
+            Self::Block { blocker, blocked, .. } => topic_of(blocker, blocked).map(drop),
+            Self::Participants { room, .. } => check_room(room),
+            Self::Announce { queue, .. } => check_topic(queue),
+            Self::News { .. } | Self::Rooms { .. } => Ok(()),
         }
     }
 
+    /// Returns whether a late copy of the call could undo a later change.
     pub fn is_change(&self) -> bool {
-        matches!(self, Self::Send(_) | Self::Read { .. })
+        matches!(
+            self,
+            Self::Send(_)
+                | Self::Read { .. }
+                | Self::Join { .. }
+                | Self::Leave { .. }
+                | Self::Block { .. }
+                | Self::Delete { .. }
+                | Self::Erase { .. }
+        )
     }
 }
 
@@ -319,14 +408,24 @@ wire! { Compact:
     enum Call {
         0 => Send(message),
         1 => Read { topic, person, position },
-        2 => Open { topic, saved },
-        3 => History { topic, start, epoch, limit },
+        2 => Open { topic, caller, right, saved },
+        3 => History { topic, caller, start, epoch, limit },
         4 => List { person, after, limit, listable },
         5 => Removal(person),
         6 => News { after, with_rows },
+        7 => Join { room, person, grant },
+        8 => Leave { room, person, is_own },
+        9 => Block { blocker, blocked, holds, is_own },
+        10 => Delete { topic, offset, caller },
+        11 => Erase { person, messages },
+        12 => Participants { room, after, limit, user },
+        13 => Rooms { after, limit },
+        14 => Participations { person, after },
+        15 => Announce { queue, limit },
     }
+    struct Caller { person, is_granted }
     struct NewMessage { topic, person, id, body as Fixed, seen, is_quiet, user }
-    struct Allowance { may_create, may_search }
+    struct Allowance { is_granted, may_create, may_search }
     enum Start { 0 => Oldest, 1 => Newest, 2 => After(offset), 3 => Before(offset) }
     struct Answer { leader, cost, reply }
     enum Reply {
@@ -338,17 +437,25 @@ wire! { Compact:
         5 => List(page),
         6 => Removal(removal),
         7 => News(changes),
+        8 => Changed(has_changed),
+        9 => Joined(participant),
+        10 => Erased(erased),
+        11 => Participants(page),
+        12 => Rooms(page),
+        13 => Participations(rows),
     }
-    enum Declined [Denied, LostPosition, CannotTell, NeedsTopic, NeedsSearch, NeedsFormat, Overloaded]
-    struct Opened { epoch, log_start_offset, high_watermark, newest, can_resume }
+    struct Opened { access, log_index, epoch, log_start_offset, high_watermark, newest, can_resume }
     struct HistoryPage { messages, epoch, high_watermark, may_have_more }
     struct StoredMessage { offset, id, corrected_us, logical_time, headers, body as Fixed }
     struct ListPage { rows, next_after, unread_total }
-    struct Summary { topic, high_watermark, read, unread, last }
+    struct Summary { topic, high_watermark, read, unread, blocks, last }
+    struct Conversation {
+        topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, blocked,
+    }
     struct LastMessage { offset, sender, text, at_ms, logical_time }
-    struct Changes { news, rows, queues, lost, removals, next }
+    struct Changes { news, rows, events, rooms, queues, lost, has_rooms, removals, next }
     struct News { kind, channel, offset, user }
-    enum NewsKind [Message, Read, Deleted]
+    enum NewsKind [Message, Read, Deleted, Joined, Left, Blocked, Unblocked]
     struct Removal { key, at_ms }
     struct NewsPosition { log_index, removals }
 }

@@ -1,11 +1,19 @@
-//! What a record says about a participant: a person in a topic, with a read marker.
+//! What a record says about conversations, rooms and the people in them.
 
-use crate::{codec::Compact, wire};
+use std::sync::Arc;
+
+use crate::{codec::Compact, rooms::Grant, wire};
 
 /// The log format in which participants are rows of the state.
 pub const PARTICIPANTS_FORMAT: u32 = 7;
 /// A message with this header is never unread, and is never the last line of a conversation.
 pub const HEADER_QUIET: &str = "wiber-quiet";
+/// A record with this header is the notice that a message was deleted. The value is that message's offset.
+pub const HEADER_DELETED: &str = "wiber-deleted";
+/// The name of the jobs that announce messages.
+pub const ANNOUNCEMENT_JOB: &str = "message";
+/// Maximum number of queues in which messages are announced. A further one is refused.
+pub const MAX_APP_QUEUES: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChatOp {
@@ -29,6 +37,77 @@ pub enum ChatOp {
         read: u64,
         created: u64,
     },
+    /// The record is a notice, and deletes the message at `target`, if the topic was created by the log entry `created`.
+    Delete {
+        target: u64,
+        created: u64,
+    },
+    /// The record is the job for the message just before [`Advance::to`].
+    Announce(Advance),
+    Change(ChatChange),
+}
+
+/// A change that gets no offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChatChange {
+    /// Adds a participant or replaces their grant, and makes the topic a room.
+    Join {
+        person: Arc<str>,
+        grant: Grant,
+    },
+    Leave {
+        person: Arc<str>,
+    },
+    /// The topic is the conversation of the two people.
+    Block {
+        blocker: Arc<str>,
+        blocked: Arc<str>,
+        holds: bool,
+    },
+    /// Takes a person out of some rooms, and drops some blocks by and against them. The record has no topic.
+    Erase {
+        person: Arc<str>,
+    },
+    /// Notes that the messages of a former participant below this offset are deleted.
+    Wiped {
+        person: Arc<str>,
+        below: u64,
+        created: u64,
+    },
+    /// From now on, messages wait for their jobs in the queue that is the record's topic.
+    BeginAnnouncing,
+    /// Moves that queue's position over offsets that get no job.
+    Pass(Advance),
+}
+
+/// Moves a queue's position in `channel` from one offset to a later one. It is refused if the position is elsewhere, so
+/// no message gets two jobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advance {
+    pub channel: Arc<str>,
+    /// The index of the log entry that created the channel's topic.
+    pub created: u64,
+    pub from: u64,
+    pub to: u64,
+}
+
+/// Why a room, a participant, a block or a queue's position was not added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChatRefusal {
+    #[error("a queue or a stream cannot be a room")]
+    CannotBeRoom,
+    #[error("the topic is a room, so it cannot be a queue or a stream")]
+    IsRoom,
+    #[error("a room has at most 20000 participants")]
+    TooManyParticipants,
+    #[error("a person is in at most 20000 rooms")]
+    TooManyRooms,
+    #[error("a person blocks at most 10000 people")]
+    TooManyBlocks,
+    #[error("the cluster has too many rooms, participants and blocks: raise limits.max_tracked_records")]
+    TooManyRows,
+    #[error("messages are announced in 8 queues already: delete one that is no longer used")]
+    TooManyQueues,
 }
 
 /// What a sender had read, and how far the node has looked for an earlier copy of the message.
@@ -47,10 +126,18 @@ pub struct Seen {
 pub enum ChatOutcome {
     /// The marker is now at this offset.
     Read(u64),
-    /// A user has no access to the topic. Nothing was stored.
+    /// A person has no access to the topic. Nothing was stored.
     Denied,
     /// The node was too far behind when it checked the request. Nothing was stored.
     Outdated,
+    /// The change is in effect. `false` if it already was.
+    Changed(bool),
+    /// The numbers of rooms that a person has left, and of dropped blocks.
+    Erased {
+        rooms: u64,
+        blocks: u64,
+    },
+    Refused(ChatRefusal),
 }
 
 wire! { Compact:
@@ -58,7 +145,21 @@ wire! { Compact:
         0 => Send { is_user, seen },
         1 => Read { person, offset, created },
         2 => Adopt { side, record, read, created },
+        3 => Delete { target, created },
+        4 => Announce(advance),
+        5 => Change(change),
     }
+    enum ChatChange {
+        0 => Join { person, grant },
+        1 => Leave { person },
+        2 => Block { blocker, blocked, holds },
+        3 => Erase { person },
+        4 => Wiped { person, below, created },
+        5 => BeginAnnouncing,
+        6 => Pass(advance),
+    }
+    struct Advance { channel, created, from, to }
+    enum ChatRefusal [CannotBeRoom, IsRoom, TooManyParticipants, TooManyRooms, TooManyBlocks, TooManyRows, TooManyQueues]
     struct Seen { offset, created, searched, searched_ms }
-    enum ChatOutcome { 0 => Read(offset), 1 => Denied, 2 => Outdated }
+    enum ChatOutcome { 0 => Read(offset), 1 => Denied, 2 => Outdated, 3 => Changed(has_changed), 4 => Erased { rooms, blocks }, 5 => Refused(refusal) }
 }

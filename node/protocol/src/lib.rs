@@ -5,6 +5,7 @@
 //! the same types that the node encodes them with.
 
 pub mod address;
+pub mod call_lines;
 pub mod calls;
 pub mod census;
 pub mod chat_op;
@@ -42,6 +43,7 @@ pub mod record;
 pub mod reorder;
 pub mod restore;
 pub mod revocation;
+pub mod rooms;
 pub mod rpc;
 pub mod schedule;
 pub mod settings;

@@ -29,6 +29,7 @@ mod splitter;
 mod topic_details;
 mod work_reply;
 
+pub(crate) use command::words;
 pub use command::{
     Command, CommandError, KeySubscribeCommand, Keys, Membership, PublishCommand, PublishError,
     PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,
@@ -43,7 +44,7 @@ pub use command::{
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
 };
-pub use command::{gateway, people};
+pub use command::{check_participant, gateway, people};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use input_limits::InputLimits;
@@ -51,7 +52,7 @@ pub use listing::{GroupLine, TopicLine};
 pub use nodes::NodesLine;
 pub use origin::OriginLine;
 pub use read_json::ReadJson;
-pub use record_details::RecordDetails;
+pub use record_details::{RecordDetails, add_access_index};
 use record_line::Seconds;
 pub use record_line::{CLOCK_TYPE, HandedOut, RecordLine, RecordLineError, RecordView};
 pub use reply::{Ended, Reply};
@@ -126,7 +127,7 @@ impl Consistency {
 }
 
 /// Appends formatted text to `out`.
-fn push_fmt(out: &mut Vec<u8>, text: fmt::Arguments<'_>) {
+pub(crate) fn push_fmt(out: &mut Vec<u8>, text: fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing into memory cannot fail");
 }
 

@@ -73,9 +73,25 @@ pub(super) async fn handle(
         page.write_single_metric(
             Kind::Gauge,
             "wiber_participants",
-            "The rows of people in conversations, each with a read marker.",
+            "The rows of people in conversations and rooms, each with a read marker.",
             report.participant_count(),
         );
+        let [rows, max_rows] = report.room_rows();
+        for (name, help, value) in [
+            (
+                "wiber_room_rows",
+                "The rooms, their present and former participants, and the blocks.",
+                rows,
+            ),
+            ("wiber_room_rows_max", "The limit of wiber_room_rows.", max_rows),
+            (
+                "wiber_app_queue_waiting_channels",
+                "The conversations and rooms whose messages wait for their jobs.",
+                report.unannounced_count(),
+            ),
+        ] {
+            page.write_single_metric(Kind::Gauge, name, help, value);
+        }
         let has_failed = report.has_warning(crate::reload::RELOAD_WARNING_NAME);
         page.write_single_metric(
             Kind::Gauge,

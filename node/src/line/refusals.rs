@@ -2,6 +2,7 @@
 
 use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{
+    chat_op::ChatOutcome,
     job_op::JobOutcome,
     line::{LineError, Reply, WorkRefusal},
     revocation::REVOKED_REASON,
@@ -161,6 +162,7 @@ pub(super) fn write_group_change_refusal(
         PublishOutcome::Work(WorkOutcome::UniqueJobsRun) => {
             WorkRefusal::BadSettings.write(UNIQUE_JOBS_RUN, out);
         }
+        PublishOutcome::Chat(ChatOutcome::Refused(refusal)) => WorkRefusal::BadSettings.write(refusal, out),
         PublishOutcome::Work(WorkOutcome::NeedsLanes) => WorkRefusal::BadSettings.write(NEEDS_LANES, out),
         PublishOutcome::Work(WorkOutcome::NoLane) => WorkRefusal::BadSettings.write(NO_LANE, out),
         PublishOutcome::Work(WorkOutcome::TooManyLanes) => {

@@ -74,6 +74,7 @@ pub(super) enum PendingReply {
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
+    Call(Box<wiber_protocol::calls::Call>),
     Refusing(Refusing),
     Position(Box<PositionCommand>),
     Jobs(Box<JobsCommand>),
@@ -231,6 +232,7 @@ impl Responder<'_> {
                     Box::pin(self.answer_conversation_command(*command)).await?;
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
+                Some(PendingReply::Call(call)) => Box::pin(self.answer_call(*call)).await?,
                 Some(PendingReply::Refusing(command)) => self.note_refusing(command),
                 Some(PendingReply::Position(command)) => {
                     Box::pin(self.answer_position_command(*command, &mut deliveries)).await?;

@@ -4,6 +4,8 @@
 //! option therefore has a separate type. [`Request`] combines [`Command`] and these types for the node.
 
 use wiber_protocol::{
+    call_lines,
+    calls::Call,
     gateway::Refusing,
     line::{
         Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
@@ -32,6 +34,7 @@ pub(super) enum Request<'a> {
     Schedule(Box<ScheduleCommand>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
+    Call(Box<Call>),
     Refusing(Refusing),
     Position(PositionCommand),
     Calls,
@@ -56,6 +59,9 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
         "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
         "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
+        "SEND" | "ROOM" | "ROOMS" | "BLOCK" | "UNBLOCK" | "DELETE" | "ERASE" => {
+            wrap(Some(call_lines::parse(line)), Request::Call)
+        }
         "REFUSING" => wrap(Refusing::parse(line), Request::Refusing),
         "POSITION" | "PROGRESS" => wrap(PositionCommand::parse(line), Request::Position),
         "CALLS" => Some(Ok(Request::Calls)),

@@ -12,6 +12,7 @@ mod jobs;
 mod markers;
 mod participants;
 mod restore;
+mod rooms;
 mod schedules;
 mod stream_changes;
 mod stream_messages;
@@ -21,6 +22,7 @@ mod topic_changes;
 use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
+    chat_op::{ChatOutcome, ChatRefusal},
     import::Imported,
     job_op::NOTES_TOPIC,
     record::{Batch, Origin, Record},
@@ -105,6 +107,7 @@ impl State {
         applied.trimmed.dedup();
         applied.news = std::mem::take(&mut self.streams.news);
         applied.markers = std::mem::take(&mut self.moved_markers);
+        applied.rooms = std::mem::take(&mut self.room_events);
         applied.queues = std::mem::take(&mut self.consumers.new_queues);
         self.add_batch_size(entry_bytes, batch);
         applied
@@ -265,6 +268,8 @@ impl State {
     ) -> PublishOutcome {
         match Command::classify(record) {
             _ if self.disturbs_restore(record) => PublishOutcome::TopicBusy,
+            _ if self.misuses_room(record) => PublishOutcome::Chat(ChatOutcome::Refused(ChatRefusal::IsRoom)),
+            Command::Chat(change) => self.apply_chat_change(record, change),
             Command::Restore(restored) => self.apply_restored(origin, record, restored),
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
@@ -452,6 +457,7 @@ impl State {
             .wake_idle_groups(record, now.into_env(&self.topics));
         self.consumers
             .enable_priorities_for(record, now.into_env(&self.topics));
+        self.before_chat_message(record);
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.topics.edit_or_create(&record.topic, now, |topic| {
             (
@@ -461,7 +467,7 @@ impl State {
                 topic.id_scope(),
             )
         });
-        self.move_senders_marker(record, offset);
+        self.after_chat_message(record, offset);
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.sweeps.work.spend(displaced * WorkBudget::REMOVAL_COST);
         if let Some(key) = swept_key {

@@ -3,7 +3,7 @@
 //! Messages and changes are both stored as a [`Record`]. The kind is determined by which optional fields are set.
 
 use wiber_protocol::{
-    chat_op::ChatOp,
+    chat_op::{ChatChange, ChatOp},
     group_op::{GroupAction, GroupOp},
     job::Steering,
     job_op::{JobOp, SignalOp, StepOp},
@@ -53,6 +53,8 @@ pub enum Command<'a> {
     Restore(&'a Restored),
     /// A change of a read marker.
     Mark(&'a ChatOp),
+    /// A change of a room, a block, or the position of a queue that announces messages.
+    Chat(&'a ChatChange),
 }
 
 impl<'a> Command<'a> {
@@ -77,6 +79,7 @@ impl<'a> Command<'a> {
             _ if let Some(op @ (ChatOp::Read { .. } | ChatOp::Adopt { .. })) = extras.chat_op.as_deref() => {
                 Self::Mark(op)
             }
+            _ if let Some(ChatOp::Change(change)) = extras.chat_op.as_deref() => Self::Chat(change),
             _ if extras.releases.is_some() => Self::Release,
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },

@@ -3,11 +3,11 @@
 //! changes since the start of the log. Below, `·` joins consecutive fields, `[x]` is optional, and `{ x }*` repeats.
 //!
 //! ```text
-//! delta = [5 · jobs] · [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [7 · rooms · app queues] · [5 · jobs] · [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! The three optional parts of `delta` need log format 5, 4 and 3 respectively. Each begins with a tag byte above 1, so
+//! The four optional parts of `delta` need log format 7, 5, 4 and 3 respectively. Each begins with a tag byte above 1, so
 //! a decoder can tell it from the flag (0 or 1) that begins `expired`.
 
 use std::{
@@ -32,10 +32,13 @@ use super::{
     topic::EncodingBaseline,
 };
 use crate::{
+    app_queues::{AppQueueChanges, AppQueues},
     jobs::{JobChanges, SavedJobs},
+    rooms::{RoomChanges, SavedRooms},
     topics::saving::put_topic,
 };
 
+const ROOMS_TAG: u8 = 7;
 const JOBS_TAG: u8 = 5;
 const CONSUMERS_TAG: u8 = 2;
 const SCHEDULES_TAG: u8 = 3;
@@ -53,6 +56,8 @@ pub struct Delta {
     pub(super) leader_tasks: Changes<LeaderTaskName, LeaderTask>,
     pub(super) long_ids: Changes<LongId, u64>,
     pub(super) jobs: JobChanges,
+    pub(super) rooms: RoomChanges,
+    pub(super) app_queues: AppQueueChanges,
     pub(super) topics: Bytes,
 }
 
@@ -63,6 +68,8 @@ impl Delta {
     pub(super) fn size_bytes(&self) -> usize {
         self.topics.len()
             + self.jobs.size_bytes()
+            + self.rooms.size_bytes()
+            + self.app_queues.size_bytes()
             + size_of_val(&*self.chunks)
             + size_of_val(&*self.delayed)
             + size_of_val(&*self.schedules)
@@ -83,6 +90,9 @@ impl Delta {
         format: u32,
         consumers: &Changes<Key, Arc<Consumer>>,
     ) {
+        if self.rooms != RoomChanges::default() || self.app_queues != AppQueueChanges::default() {
+            wiber_protocol::put!(out, ROOMS_TAG, self.rooms, self.app_queues);
+        }
         if self.jobs != JobChanges::default() {
             out.put_u8(JOBS_TAG);
             self.jobs.put(out);
@@ -117,7 +127,11 @@ impl Delta {
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let (mut consumers, mut leader_tasks, mut long_ids) = Default::default();
         let (mut schedules, mut first) = (Vec::new(), reader.u8("expired index")?);
-        let mut jobs = JobChanges::default();
+        let (mut rooms, mut app_queues, mut jobs) = Default::default();
+        if first == ROOMS_TAG {
+            (rooms, app_queues) = reader.get("rooms")?;
+            first = reader.u8("expired index")?;
+        }
         if first == JOBS_TAG {
             (jobs, first) = (reader.get("jobs")?, reader.u8("expired index")?);
         }
@@ -142,6 +156,8 @@ impl Delta {
             long_ids,
             expired,
             jobs,
+            rooms,
+            app_queues,
             ages: reader.get("ages")?,
             chunks: reader.list("chunks", |reader| {
                 let last_index = reader.varint("chunk end")?;
@@ -208,6 +224,8 @@ pub enum SumPurpose {
 pub(super) struct DeltaSum {
     pub ages: RetentionSteps,
     pub jobs: SavedJobs,
+    pub rooms: SavedRooms,
+    pub app_queues: AppQueues,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<DelayedKey, DelayedEntry>,
     pub schedules: Journaled<Arc<str>, ScheduleState>,
@@ -253,6 +271,8 @@ impl DeltaSum {
             self.ages.expire(last_index);
         }
         self.jobs.add(delta.jobs);
+        self.rooms.add(delta.rooms);
+        self.app_queues.add(delta.app_queues);
         self.chunks.replay(delta.chunks);
         self.delayed.replay(delta.delayed);
         self.schedules.replay(delta.schedules);
@@ -331,6 +351,8 @@ impl DeltaSum {
             expired: self.ages.expired_index(),
             ages: self.ages.steps_for_snapshot(),
             jobs: self.jobs.all_as_changes(),
+            rooms: self.rooms.all_as_changes(),
+            app_queues: self.app_queues.all_as_changes(),
             chunks: self.chunks.all_as_changes(),
             delayed: self.delayed.all_as_changes(),
             schedules: self.schedules.all_as_changes(),

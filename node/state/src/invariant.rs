@@ -47,6 +47,10 @@ pub enum Invariant {
     Restores,
     #[error("a read marker has outlived its conversation, or does not fit its offsets")]
     Markers,
+    #[error(
+        "the rooms or the positions of their queues differ from their rows, their indexes or their topics"
+    )]
+    Rooms,
     #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]
     Chunks,
     #[error("the index segments have a gap, or differ from the jobs that save them")]

@@ -8,6 +8,7 @@
 //! several parts, `saving.rs` saves and restores it, and `export.rs` exports topics from it.
 
 mod ages;
+mod app_queues;
 mod apply;
 mod checkpoint;
 mod chunks;
@@ -30,10 +31,12 @@ mod now;
 mod old_groups;
 mod overlaps;
 mod paged;
+mod participant;
 mod people;
 mod read;
 mod restores;
 mod revocations;
+mod rooms;
 mod saved;
 mod saving;
 mod schedules;
@@ -61,11 +64,13 @@ use wiber_protocol::{
     membership::Membership,
     people::News,
     record::Batch,
+    rooms::RoomEvent,
     rpc::PublishOutcome,
     upkeep::Upkeep,
 };
 
 pub use ages::{RetentionStep, RetentionSteps};
+pub use app_queues::AppQueues;
 pub use apply::{HEADER_PURGE_JOBS, MAX_WILDCARD_KEYS, fingerprint};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
@@ -103,6 +108,7 @@ pub use read::{
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
+pub use rooms::Rooms;
 pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, ScheduleState, Schedules};
 pub use snapshot::Snapshot;
@@ -158,6 +164,7 @@ pub struct Applied {
     pub news: Vec<StreamEvent>,
     /// The read markers that people have moved.
     pub markers: Vec<News>,
+    pub rooms: Vec<RoomEvent>,
     /// The topics that have become queues.
     pub queues: Vec<Arc<str>>,
 }
@@ -188,12 +195,15 @@ pub struct State {
     pub groups: Groups,
     pub streams: Streams,
     pub schedules: Schedules,
+    pub rooms: Rooms,
+    pub app_queues: AppQueues,
     sweeps: Sweeps,
     pub restores: Restores,
     pub upkeep: UpkeepState,
     pub index: Index,
-    /// Collects [`Applied::markers`] during an entry.
+    /// These collect [`Applied::markers`] and [`Applied::rooms`] during an entry.
     moved_markers: Vec<News>,
+    room_events: Vec<RoomEvent>,
 }
 
 impl State {
@@ -345,6 +355,8 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
+        self.rooms.check(&self.topics)?;
+        self.app_queues.check(&self.topics)?;
         // Check that no record copied by log cleaning lies in the deleted part of the log, which ends at `cut`.
         //
         // Skip this until the entry that ordered the deletion is applied, because a state loaded from a snapshot

@@ -260,6 +260,24 @@ mutants! {
     SendIgnoresSeen,
     /// A quiet message counts as unread.
     QuietCountsAsUnread,
+    /// Only the receiving node checks that a sender is a participant and not blocked, although that node can be behind.
+    RightCheckedOnlyByNode,
+    /// The removal of a participant is not saved with the index.
+    LeavingNotSaved,
+    /// A page of history has a room's messages from before the reader joined.
+    HistoryIgnoresJoining,
+    /// A gateway delivers a room's record before it has the news of the removals that precede the record.
+    DeliveryOvertakesRemoval,
+    /// A deletion appends its notice, and leaves the message.
+    DeletionOnlyAnnounced,
+    /// The deletion of a message in an earlier index segment is not saved.
+    DeletionNotSaved,
+    /// The search for a late repeat overlooks the notices of deletions.
+    RepeatRevivesDeleted,
+    /// The job for a message is stored wherever its queue's position is.
+    AnnouncedTwice,
+    /// The job for a message moves its queue's position to the topic's end.
+    AnnouncementSkipsMessages,
     /// The participants of a conversation are not saved with the index.
     ParticipantsNotSaved,
     /// A node does not look in the log for an earlier copy of a late message.

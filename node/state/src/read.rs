@@ -5,6 +5,7 @@ pub(crate) mod find;
 pub(crate) mod jobs;
 pub(crate) mod listing;
 pub(crate) mod matching;
+mod rooms;
 pub(crate) mod selection;
 pub(crate) mod survey;
 

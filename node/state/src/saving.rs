@@ -7,8 +7,8 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use crate::{
     Checkpoint, Chunks, Consumers, DedupWindow, DelayedIndex, Delta, ForgottenIds, Index, LeaderTasks,
-    MessageIds, RememberedId, RetentionStep, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot,
-    State, StateLimits, Sweeps, Topics, UpkeepState,
+    MessageIds, RememberedId, RetentionStep, Revocations, Rooms, Schedules, SealedSegment, SegmentMeta,
+    Snapshot, State, StateLimits, Sweeps, Topics, UpkeepState,
     delta::{DeltaSum, SumPurpose},
     index::GrowingSegment,
     jobs::Jobs,
@@ -110,7 +110,10 @@ impl State {
                 ages: sum.ages,
                 walk: None,
             },
+            rooms: Rooms::new(sum.rooms),
+            app_queues: sum.app_queues,
             moved_markers: Vec::new(),
+            room_events: Vec::new(),
             index: Index::new(
                 segments.into_iter(),
                 checkpoint.applied.map_or(0, |at| at.index + 1),
@@ -129,6 +132,7 @@ impl State {
                 + self.ids.sealing_cost()
                 + self.jobs.sealing_cost()
                 + self.schedules.by_name.changed_count() * 2
+                + (self.rooms.changed_count() + self.app_queues.changed_count()) * 2
                 + self.index.growing.rows / 2
         } else {
             topics + delayed
@@ -172,6 +176,8 @@ impl State {
                 ages: age.into_iter().collect(),
                 chunks: self.upkeep.chunks.by_last_index.take_changes(),
                 jobs: self.jobs.take_changes(),
+                rooms: self.rooms.take_changes(),
+                app_queues: self.app_queues.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
                 schedules: self.schedules.by_name.take_changes(),
                 leader_tasks: self.streams.tasks.by_name.take_changes(),
@@ -241,6 +247,8 @@ impl State {
         let rows = self.upkeep.chunks.by_last_index.len() + self.upkeep.ages.kept.len();
         self.topics.totals().encoded_bytes
             + self.jobs.encoded_bytes()
+            + self.rooms.encoded_bytes()
+            + self.app_queues.encoded_bytes()
             + self.delayed.encoded_bytes
             + self.schedules.bytes as u64
             + self.streams.tasks.encoded_bytes
@@ -275,6 +283,8 @@ impl State {
             ages: self.upkeep.ages.steps_for_snapshot(),
             chunks: self.upkeep.chunks.by_last_index.all_as_changes(),
             jobs: self.jobs.saved().all_as_changes(),
+            rooms: self.rooms.saved().all_as_changes(),
+            app_queues: self.app_queues.all_as_changes(),
             delayed: self.delayed.by_name.all_as_changes(),
             schedules: self.schedules.by_name.all_as_changes(),
             leader_tasks: self.streams.tasks.by_name.all_as_changes(),

@@ -90,6 +90,10 @@ struct RareFields {
     /// The locations of the copies that log cleaning has made, oldest first. Covers only records that have neither a
     /// key nor a time to live.
     copied: Vec<CopiedRun>,
+    /// The oldest index segment whose spans have changed by [`Topic::cut_out`] since the topic was saved.
+    cut_segment: Option<u64>,
+    /// The offsets that `cut_out` has deleted, until [`Topic::take_dropped`] takes them.
+    cut_offsets: Vec<u64>,
     generation: u64,
     deleted_ms: Option<u64>,
     /// The cluster's downtime that does not count towards the age of this topic's records: all downtime before the
@@ -201,6 +205,18 @@ impl Topic {
             self.table()
                 .and_then(|table| Some(table.last_row_before(offset)?.offset)),
         )
+    }
+
+    /// Returns some consecutive stored offsets that end with the last one below `offset`.
+    fn stored_range_before(&self, offset: u64) -> Option<Range<u64>> {
+        let last = self.previous_stored(offset)?;
+        let span = self.spans_from(last).next().filter(|span| span.first <= last);
+        let first = if self.has_gaps() {
+            span.map_or(last, |span| span.first)
+        } else {
+            self.log_start_offset
+        };
+        Some(first..last + 1)
     }
 
     /// Counts the stored records with these offsets.

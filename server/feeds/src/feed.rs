@@ -19,7 +19,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 use wiber_client::{Restart, tails::TopicEnd};
-use wiber_protocol::line::OriginLine;
+use wiber_protocol::{chat_op::HEADER_DELETED, line::OriginLine};
 
 use super::event::Record;
 
@@ -121,6 +121,15 @@ fn hash_of(key: Option<&str>) -> u64 {
 }
 
 impl State {
+    fn drop_through(&mut self, last: u64) {
+        while let Some((position, _)) = self.records.pop_front_if(|(position, _)| *position <= last) {
+            self.first = self.first.max(position + 1);
+        }
+        if self.records.len() <= self.records.capacity() / 8 {
+            self.records.shrink_to_fit();
+        }
+    }
+
     fn take_sleepers(&mut self, seats: impl RangeBounds<SeatId>, wakers: &mut Vec<Waker>) {
         for (_, (waker, woken_at)) in self.sleepers.extract_if(seats, |_, _| true) {
             if let Some(woken_at) = woken_at {
@@ -161,18 +170,31 @@ impl Feed {
         }
         state.next = position + 1;
         state.numbering.latest = state.numbering.latest.max(record.log_index);
+        // A deleted message leaves the memory at once. A reader that has not got so far reads on from the log.
+        if let Some(offset) = record
+            .headers
+            .get(HEADER_DELETED)
+            .and_then(|offset| offset.parse::<u64>().ok())
+            && let Some((deleted, _)) = (state.records.iter().rev())
+                .find(|(_, kept)| kept.offset == offset && kept.topic == record.topic)
+        {
+            let deleted = *deleted;
+            state.drop_through(deleted);
+            state.take_sleepers(.., &mut wakers);
+        }
         state.records.push_back((position, record));
         wake(state, wakers);
     }
 
-    pub(crate) fn drop_oldest(&self) {
-        let mut state = self.0.lock();
-        if let Some((position, _)) = state.records.pop_front() {
-            state.first = state.first.max(position + 1);
-        }
-        if state.records.len() <= state.records.capacity() / 8 {
-            state.records.shrink_to_fit();
-        }
+    #[cfg(test)]
+    fn drop_oldest(&self) {
+        let oldest = self.0.lock().records.front().map(|(position, _)| *position);
+        self.drop_through(oldest.unwrap_or(0));
+    }
+
+    /// Drops the records up to `position`.
+    pub(crate) fn drop_through(&self, position: u64) {
+        self.0.lock().drop_through(position);
     }
 
     /// Marks the feed as connected to `node`, which delivers records from the position `next` on. The node has

@@ -9,12 +9,15 @@
 //! Each connection [proves that it is current](wiber_client::witness), or its readers get a notice that they are stale.
 //! This crate is apart from the gateway so that the simulation can run it.
 
+mod access;
+mod announcing;
 mod budget;
 mod event;
 mod feed;
 mod news;
 mod reader;
 mod recent;
+mod room_news;
 
 use std::{
     collections::BTreeMap,
@@ -35,10 +38,13 @@ use wiber_client::{
 };
 
 pub use self::{
+    access::{AccessChange, LostAccess, SubscriptionAccess, Verdict},
+    announcing::announce_messages,
     budget::{Budget, Charge, Permit},
     event::{Encoding, Event, Notice, REWOUND, Record},
     news::{NewsEvent, follow_news},
     reader::Reader,
+    room_news::{RoomNews, RoomRows},
 };
 use self::{
     feed::{EndReason, Feed, TopicIncarnation},

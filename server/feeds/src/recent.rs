@@ -23,8 +23,8 @@ const MAX_AGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct RecentRecords {
-    /// The feed of each record, and when the record arrived.
-    arrivals: Mutex<VecDeque<(Arc<Feed>, Instant)>>,
+    /// The feed and the position of each record, and when the record arrived.
+    arrivals: Mutex<VecDeque<(Arc<Feed>, u64, Instant)>>,
     bytes: Arc<AtomicUsize>,
 }
 
@@ -37,15 +37,15 @@ impl RecentRecords {
         let now = Instant::now();
         feed.push(position, Record::new(details, Some(self.bytes.clone())));
         self.trim(now);
-        self.arrivals.lock().push_back((feed.clone(), now));
+        self.arrivals.lock().push_back((feed.clone(), position, now));
     }
 
     pub(crate) fn trim(&self, now: Instant) {
         let mut arrivals = self.arrivals.lock();
-        while let Some((feed, at)) = arrivals.front()
+        while let Some((feed, position, at)) = arrivals.front()
             && (self.bytes() > MAX_BYTES || now - *at > MAX_AGE)
         {
-            feed.drop_oldest();
+            feed.drop_through(*position);
             arrivals.pop_front();
         }
     }

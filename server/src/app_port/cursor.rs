@@ -3,15 +3,16 @@
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::{SubscriptionEvent, tails::TopicEnd};
-use wiber_feeds::{Encoding, Event};
+use wiber_feeds::{Encoding, Event, Record, SubscriptionAccess, Verdict};
 use wiber_protocol::{calls::Origin, line::OriginLine};
 
 use super::{
@@ -34,12 +35,16 @@ pub(super) enum Stop {
     LostPosition,
     /// The gateway cannot show that it has the topic's newest records.
     Stale,
+    /// The user has lost the access, or it is unknown.
+    Access,
 }
 
 pub(super) struct Cursor {
     following: Following,
     /// A pause in sending the messages that the client has missed, so that the user's rate limit is kept.
     pause: Option<Pin<Box<Sleep>>>,
+    /// A record of a room, and the wait for the news that decide whether the user may get it.
+    held: Option<(Arc<Record>, BoxFuture<'static, ()>)>,
 }
 
 impl Cursor {
@@ -62,6 +67,7 @@ impl Cursor {
         Box::new(Self {
             following,
             pause: None,
+            held: None,
         })
     }
 
@@ -69,30 +75,32 @@ impl Cursor {
         &mut self,
         context: &mut Context<'_>,
         codec: Codec,
-        account: &Account,
+        (account, access): (&Account, &SubscriptionAccess),
     ) -> Poll<Result<Bytes, Stop>> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
         }
         let record = loop {
-            match ready!(self.following.reader.poll_next_unpin(context)) {
-                _ if self.following.topic.is_closed() => return Poll::Ready(Err(Stop::LostPosition)),
-                Some(Event::Record(record)) => break record,
-                Some(Event::Notice(notice)) if notice.is_stale => return Poll::Ready(Err(Stop::Stale)),
-                Some(Event::Notice(notice))
-                    if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
-                Some(Event::Live) => {}
-                Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::LostPosition)),
+            if let Some((_, waiting)) = &mut self.held {
+                ready!(waiting.poll_unpin(context));
+            }
+            let record = match self.held.take() {
+                Some((record, _)) => record,
+                None => ready!(self.poll_record(context))?,
+            };
+            match access.judge(&record, || *self.following.news_index.borrow()) {
+                Verdict::Deliver => break record,
+                Verdict::Skip => {}
+                Verdict::End(_) => return Poll::Ready(Err(Stop::Access)),
+                Verdict::Wait(needed) => {
+                    let mut news_index = self.following.news_index.clone();
+                    // The wait cannot fail, because the socket keeps the port, and with it the sender.
+                    let waiting = async move { drop(news_index.wait_for(|index| *index >= needed).await) };
+                    self.held = Some((record, waiting.boxed()));
+                }
             }
         };
-        let (origin, log_index) = (&mut self.following.epoch.origin, record.line.log_index);
-        match *origin {
-            // The topic's first record: any topic that is created after it is another one.
-            Origin::Absent(absence) if absence.log_index < log_index => *origin = Origin::Created(log_index),
-            Origin::Created(index) if index <= log_index => {}
-            _ => return Poll::Ready(Err(Stop::LostPosition)),
-        }
         if record.line.offset <= self.following.end {
             let until = account.spend(
                 WaitingRateLimit::Records,
@@ -111,6 +119,27 @@ impl Cursor {
                 PushEvent::Pub(publication(codec, &record.line)),
             ))
         })))
+    }
+
+    fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Result<Arc<Record>, Stop>> {
+        let record = loop {
+            match ready!(self.following.reader.poll_next_unpin(context)) {
+                Some(Event::Record(record)) => break record,
+                Some(Event::Notice(notice)) if notice.is_stale => return Poll::Ready(Err(Stop::Stale)),
+                Some(Event::Notice(notice))
+                    if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
+                Some(Event::Live) => {}
+                Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::LostPosition)),
+            }
+        };
+        let (origin, log_index) = (&mut self.following.epoch.origin, record.line.log_index);
+        match *origin {
+            // The topic's first record: any topic that is created after it is another one.
+            Origin::Absent(absence) if absence.log_index < log_index => *origin = Origin::Created(log_index),
+            Origin::Created(index) if index <= log_index => {}
+            _ => return Poll::Ready(Err(Stop::LostPosition)),
+        }
+        Poll::Ready(Ok(record))
     }
 
     /// Returns whether the topic that the client was following has been replaced by a newer topic of the same name.

@@ -9,7 +9,7 @@ use wiber_feeds::Charge;
 
 use super::{
     news::PersonalNews,
-    refusal::{Refusal, UnsubscribeReason},
+    refusal::Refusal,
     wire::{Codec, reply::Reply},
 };
 use crate::connections::Connection;
@@ -20,8 +20,8 @@ const MAX_EVENT_BYTES: usize = 1 << 20;
 pub(super) enum MailboxItem {
     Frame(Bytes),
     News(Arc<PersonalNews>),
-    /// Ends the subscription to this channel.
-    End(Arc<str>, UnsubscribeReason),
+    /// The user's access to this channel has changed.
+    Review(Arc<str>),
 }
 
 pub(super) struct Mailbox {
@@ -67,7 +67,7 @@ impl Mailbox {
             + match &letter {
                 MailboxItem::Frame(frame) => frame.len(),
                 MailboxItem::News(news) => news.size_bytes(),
-                MailboxItem::End(..) => 0,
+                MailboxItem::Review(_) => 0,
             };
         let mut contents = self.contents.lock();
         if contents.event_bytes > MAX_EVENT_BYTES {

@@ -1,12 +1,15 @@
-//! What users see of their conversations: the rows of the list, and the news on `#<user>`.
-
-use std::sync::Arc;
+//! What users see of their conversations and rooms: the rows of the list, and the news on `#<user>`.
 
 use serde::Serialize;
-use wiber_protocol::{calls::Summary, conversation::people_of, people::News};
+use wiber_feeds::RoomNews;
+use wiber_protocol::{
+    calls::Changes,
+    conversation::{Conversation, people_of, sorted_topic},
+    people::{News, NewsKind},
+    rooms::{PERSONAL_PREFIX, Right, RoomChange},
+};
 
 use super::{
-    rights::{PERSONAL_PREFIX, Right},
     user::User,
     wire::reply::{Publication, PushEvent, Reply},
 };
@@ -14,12 +17,18 @@ use super::{
 #[derive(Serialize)]
 pub(super) struct Row<'a> {
     channel: &'a str,
-    with: std::borrow::Cow<'a, str>,
+    with: Option<&'a str>,
     offset: u64,
     read: u64,
-    read_by_other: u64,
+    read_by_other: Option<u64>,
     unread: u64,
     last: Option<LastLine<'a>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    room: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    participants: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    blocked: bool,
 }
 
 #[derive(Serialize)]
@@ -31,37 +40,44 @@ struct LastLine<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Returns `None` if the user may not list the conversation.
-    pub(super) fn for_user(summary: &'a Summary, user: &User) -> Option<Self> {
-        let channel = &*summary.topic;
-        let people = people_of(channel).filter(|_| user.may(Right::Subscribe, channel))?;
-        let [own, other] = people.each_ref().map(|person| usize::from(person != user.name()));
-        let last = summary
-            .last
-            .as_ref()
-            .filter(|_| user.may(Right::History, channel));
-        Some(Self {
-            channel,
-            with: people[other].clone(),
-            offset: summary.high_watermark,
-            read: summary.read[own],
-            read_by_other: summary.read[other],
-            unread: summary.unread[own],
-            last: last.map(|last| LastLine {
-                offset: last.offset,
-                user: last.sender.as_deref(),
-                text: last.text.as_deref(),
-                time: last.at_ms,
-            }),
+    /// Returns `None` if the user's tokens do not let them list the conversation. A room's row has its rights applied.
+    pub(super) fn for_user(row: &'a Conversation, user: &User) -> Option<Self> {
+        let may = |right| row.room || user.may(right, &row.topic);
+        may(Right::Subscribe).then(|| Self {
+            channel: &row.topic,
+            with: (!row.room).then_some(&row.with),
+            offset: row.high_watermark,
+            read: row.read,
+            read_by_other: (!row.room).then_some(row.read_by_other),
+            unread: row.unread,
+            last: row
+                .last
+                .as_ref()
+                .filter(|_| may(Right::History))
+                .map(|last| LastLine {
+                    offset: last.offset,
+                    user: last.sender.as_deref(),
+                    text: last.text.as_deref(),
+                    time: last.at_ms,
+                }),
+            room: row.room,
+            participants: row.participants,
+            blocked: row.blocked,
         })
     }
 }
 
-/// A change of a conversation. Each socket encodes it, because the rights differ from token to token.
+/// A change of a conversation or a room. Each socket encodes it, because the rights differ from token to token.
 pub(super) struct PersonalNews {
-    pub news: News,
-    pub is_quiet: bool,
-    pub summary: Option<Arc<Summary>>,
+    news: News,
+    is_quiet: bool,
+    row: Option<Conversation>,
+}
+
+impl From<RoomNews> for PersonalNews {
+    fn from(RoomNews { news, is_quiet, row }: RoomNews) -> Self {
+        Self { news, is_quiet, row }
+    }
 }
 
 #[derive(Serialize)]
@@ -74,20 +90,70 @@ struct NewsData<'a> {
     conversation: Option<Row<'a>>,
 }
 
+/// Calls `tell` with each user whose conversation has changed, and a function that makes their news.
+pub(super) fn tell_of_conversations(page: &Changes, mut tell: impl FnMut(&str, &dyn Fn() -> PersonalNews)) {
+    let summary = |topic: &str| {
+        page.rows
+            .binary_search_by_key(&topic, |row| &row.topic)
+            .ok()
+            .map(|at| &page.rows[at])
+    };
+    let personal = |user: &str, news: &News, is_quiet| PersonalNews {
+        news: news.clone(),
+        is_quiet,
+        row: summary(&news.channel).and_then(|summary| summary.for_person(user)),
+    };
+    for (news, is_quiet) in &page.news {
+        // Users have no right to a conversation whose names are not sorted.
+        let Some(people) = people_of(&news.channel).filter(|_| sorted_topic(&news.channel).is_none()) else {
+            continue;
+        };
+        for (side, user) in people
+            .iter()
+            .enumerate()
+            .skip(usize::from(people[0] == people[1]))
+        {
+            let is_receipt = news.kind == NewsKind::Read && news.user.as_deref() != Some(user);
+            // Without the row, it is unknown whether the user is blocked.
+            if !is_receipt || summary(&news.channel).is_some_and(|summary| !summary.blocks[1 - side]) {
+                tell(user, &|| personal(user, news, *is_quiet));
+            }
+        }
+    }
+    for event in &page.events {
+        if let RoomChange::Block {
+            blocker,
+            blocked,
+            holds,
+        } = &event.change
+        {
+            let news = News {
+                kind: if *holds {
+                    NewsKind::Blocked
+                } else {
+                    NewsKind::Unblocked
+                },
+                channel: event.topic.to_string(),
+                offset: event.end,
+                user: Some(blocked.to_string()),
+            };
+            tell(blocker, &|| personal(blocker, &news, false));
+        }
+    }
+}
+
 impl PersonalNews {
     pub(super) fn size_bytes(&self) -> usize {
-        let text = self
-            .summary
-            .as_ref()
-            .and_then(|summary| summary.last.as_ref()?.text.as_ref());
+        let text = self.row.as_ref().and_then(|row| row.last.as_ref()?.text.as_ref());
         size_of::<Self>() + 2 * self.news.channel.len() + text.map_or(0, String::len)
     }
 
     /// Returns `None` if the user may not subscribe to the conversation.
     pub(super) fn for_user(&self, user: &User) -> Option<Reply> {
-        let conversation = match &self.summary {
-            Some(summary) => Some(Row::for_user(summary, user)?),
-            None => user.may(Right::Subscribe, &self.news.channel).then_some(None)?,
+        let channel = &self.news.channel;
+        let conversation = match &self.row {
+            Some(row) => Some(Row::for_user(row, user)?),
+            None => (people_of(channel).is_none() || user.may(Right::Subscribe, channel)).then_some(None)?,
         };
         let data = NewsData {
             news: &self.news,

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use wiber_client::witness::NOT_CURRENT;
+use wiber_feeds::LostAccess;
 
 use crate::app_figures::Cause;
 
@@ -61,6 +62,11 @@ impl Refusal {
         103,
         Cause::Permission,
         "permission denied: the two names of a conversation are sorted and percent-encoded",
+    );
+    pub(super) const CALL_NOT_CLAIMED: Self = Self::new(
+        103,
+        Cause::Permission,
+        "permission denied: the token's claim `calls` does not name this call",
     );
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
@@ -190,6 +196,15 @@ pub(super) enum UnsubscribeReason {
     Resubscribe,
     /// The subscription's token has expired.
     Expired,
+}
+
+impl From<LostAccess> for UnsubscribeReason {
+    fn from(cause: LostAccess) -> Self {
+        match cause {
+            LostAccess::Denied => Self::Denied,
+            LostAccess::Unknown => Self::Resubscribe,
+        }
+    }
 }
 
 impl UnsubscribeReason {

@@ -1,52 +1,19 @@
 //! Decides what a user's tokens allow on a channel. Everything else is denied.
 //!
-//! Whether a topic is a queue is checked by the nodes.
+//! The nodes check whether a topic is a queue or a room, in which tokens grant nothing, and who is blocked.
 
 use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
+pub(super) use wiber_protocol::rooms::{PERSONAL_PREFIX, Right, RightSet};
 use wiber_protocol::{
     calls::{Listable, matches_wildcard},
     conversation::{people_of, sorted_topic, topic_of},
-    jobs::RESULTS_PREFIX,
-    line::check_topic,
-    pattern::Pattern,
+    rooms::is_open_to_users,
 };
 
-/// The prefix of a user's personal channel, `#<user>`. This channel is not a topic.
-pub(super) const PERSONAL_PREFIX: &str = "#";
-/// The prefixes of the topics that Wiber creates itself. Hidden topics need no entry here, because their names are
-/// rejected as invalid anyway.
-const SYSTEM_TOPIC_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(super) enum Right {
-    #[serde(rename = "sub")]
-    Subscribe = 1,
-    #[serde(rename = "pub")]
-    Publish = 2,
-    #[serde(rename = "hst")]
-    History = 4,
-    #[serde(rename = "prs")]
-    Presence = 8,
-}
-
-/// A set of rights.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(from = "Vec<Right>")]
-pub(super) struct RightSet(u8);
-
-impl From<Vec<Right>> for RightSet {
-    fn from(rights: Vec<Right>) -> Self {
-        Self(rights.into_iter().fold(0, |set, right| set | right as u8))
-    }
-}
-
-impl RightSet {
-    fn has(self, right: Right) -> bool {
-        self.0 & right as u8 != 0
-    }
-}
+/// The calls that a user may make only if the token's claim `calls` names them.
+pub(super) const GUARDED_CALLS: [&str; 5] = ["participants", "leave", "block", "unblock", "delete"];
 
 /// One item of the list `caps` in a user's JWT: some channels, and what the user may do in them.
 #[derive(Debug, Deserialize)]
@@ -88,6 +55,8 @@ impl Capability {
 #[derive(Debug, Default)]
 pub(super) struct Rights {
     pub has_conversations: bool,
+    /// Those of [`GUARDED_CALLS`] that the token names.
+    pub calls: Vec<&'static str>,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     caps: Vec<Capability>,
     /// The user's conversations that a cap names literally without allowing anything.
@@ -101,7 +70,7 @@ pub(super) struct Rights {
 
 impl Rights {
     pub(super) fn set_caps(&mut self, user: &str, caps: Vec<Capability>) {
-        let closing = caps.iter().filter(|cap| cap.allow.0 == 0);
+        let closing = caps.iter().filter(|cap| cap.allow.is_empty());
         self.closed = closing.flat_map(|cap| cap.own_conversations(user)).collect();
         self.caps = caps;
     }
@@ -111,7 +80,7 @@ impl Rights {
         let mut partial = self
             .caps
             .iter()
-            .filter(|cap| (1..4).contains(&cap.allow.0.count_ones()));
+            .filter(|cap| !cap.allow.is_empty() && cap.allow != RightSet::ALL);
         self.has_conversations && partial.any(|cap| cap.own_conversations(user).next().is_some())
     }
 
@@ -176,15 +145,6 @@ pub(super) fn is_conversation_of(user: &str, channel: &str) -> bool {
     people_of(channel).is_some_and(|[first, second]| {
         (first == user || second == user) && topic_of(&first, &second).is_ok_and(|topic| topic == channel)
     })
-}
-
-fn is_open_to_users(channel: &str) -> bool {
-    check_topic(channel).is_ok()
-        && Pattern::new(channel).is_ok_and(|pattern| pattern.is_literal())
-        && !SYSTEM_TOPIC_PREFIXES.iter().any(|prefix| channel.starts_with(prefix))
-        // Refuse names that start with `--`, because a node would parse them as options.
-        && !channel.starts_with("--")
-        && channel != wiber_api::faults::TOPIC
 }
 
 #[cfg(test)]

@@ -3,22 +3,25 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    hash::{BuildHasher as _, RandomState},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use wiber_client::witness::NOT_CURRENT;
+use wiber_feeds::{AccessChange, SubscriptionAccess};
+use wiber_protocol::{calls::Changes, rooms::Access};
 
 use super::{
     limits::{Account, Limits},
     mailbox::{Mailbox, MailboxItem},
-    news::PersonalNews,
+    news::{PersonalNews, tell_of_conversations},
     payload::Payload,
-    refusal::{Refusal, UnsubscribeReason},
+    refusal::Refusal,
     rights::PERSONAL_PREFIX,
     store::Store,
     user::User,
@@ -42,7 +45,32 @@ pub(super) enum WantedEvents {
 
 /// The subscriptions to one channel. They are sorted by `WantedEvents`, so that an event can skip all subscriptions that do
 /// not want it.
-type Listeners = BTreeMap<(WantedEvents, u64), (Arc<SocketIdentity>, Arc<Mailbox>)>;
+type Listeners = BTreeMap<ListenerKey, Arc<Recipient>>;
+/// The wanted events, a hash of the user's name, and a serial number.
+type ListenerKey = (WantedEvents, u64, u64);
+
+/// The part of a subscription that events reach.
+pub(super) struct Recipient {
+    who: Arc<SocketIdentity>,
+    mailbox: Arc<Mailbox>,
+    pub access: SubscriptionAccess,
+    /// Until the client has its answer, a subscription gets only changes of its access.
+    is_started: AtomicBool,
+}
+
+impl Recipient {
+    fn change_access(&self, channel: &Arc<str>, log_index: u64, change: AccessChange) {
+        self.access.change(log_index, change);
+        self.mailbox.post(MailboxItem::Review(channel.clone()));
+    }
+
+    /// Returns whether the subscription gets the events that `user` causes. A blocked person gets only their own.
+    fn hears_of(&self, user: &str) -> bool {
+        let is_permitted =
+            |access| !matches!(access, Access::ByToken { is_blocked: true, .. }) || self.who.user == user;
+        self.is_started.load(Relaxed) && self.access.current().is_ok_and(is_permitted)
+    }
+}
 
 pub(super) struct Roster {
     pub limits: Limits,
@@ -50,6 +78,7 @@ pub(super) struct Roster {
     accounts: Mutex<HashMap<String, Arc<Account>>>,
     sockets: Mutex<HashMap<u64, (Admission, Arc<Mailbox>)>>,
     channels: Mutex<HashMap<Arc<str>, Listeners>>,
+    hasher: RandomState,
     last_id: AtomicU64,
 }
 
@@ -65,7 +94,8 @@ pub(super) struct Listener {
     roster: Arc<Roster>,
     account: Arc<Account>,
     pub channel: Arc<str>,
-    key: (WantedEvents, u64),
+    pub recipient: Arc<Recipient>,
+    key: ListenerKey,
 }
 
 impl Roster {
@@ -76,6 +106,7 @@ impl Roster {
             accounts: Mutex::default(),
             sockets: Mutex::default(),
             channels: Mutex::default(),
+            hasher: RandomState::new(),
             last_id: 0.into(),
         }
     }
@@ -105,6 +136,7 @@ impl Roster {
     pub(super) fn register_listener(
         self: &Arc<Self>,
         user: &User,
+        mailbox: &Arc<Mailbox>,
         channel: &str,
         hears: WantedEvents,
     ) -> Result<Listener, Refusal> {
@@ -119,11 +151,31 @@ impl Roster {
             Refusal::too_fast(Cause::Subscriptions, &format!("a user has {max} subscriptions"))
         })?;
         self.figures.subscriptions.fetch_add(1, Relaxed);
+        let recipient = Arc::new(Recipient {
+            who: user.who(),
+            mailbox: mailbox.clone(),
+            access: SubscriptionAccess::default(),
+            is_started: false.into(),
+        });
+        let (channel, key) = (
+            Arc::<str>::from(channel),
+            (
+                hears,
+                self.hasher.hash_one(user.name()),
+                self.last_id.fetch_add(1, Relaxed),
+            ),
+        );
+        self.channels
+            .lock()
+            .entry(channel.clone())
+            .or_default()
+            .insert(key, recipient.clone());
         Ok(Listener {
             roster: self.clone(),
             account: user.account.clone(),
-            channel: channel.into(),
-            key: (hears, self.last_id.fetch_add(1, Relaxed)),
+            channel,
+            recipient,
+            key,
         })
     }
 
@@ -142,17 +194,17 @@ impl Roster {
         };
         match *event {
             Event::Join { channel, who } => {
-                self.push(channel, WantedEvents::Joins, None, || {
+                self.push(channel, WantedEvents::Joins, who, || {
                     PushEvent::Join(visitor(who))
                 });
             }
             Event::Leave { channel, who } => {
-                self.push(channel, WantedEvents::Joins, None, || {
+                self.push(channel, WantedEvents::Joins, who, || {
                     PushEvent::Leave(visitor(who))
                 });
             }
             Event::Typing { channel, who, data } => {
-                self.push(channel, WantedEvents::Typing, Some(who), || {
+                self.push(channel, WantedEvents::Typing, who, || {
                     PushEvent::Pub(Publication {
                         data: to_embeddable_json(data),
                         info: Some(client_info(who)),
@@ -161,38 +213,12 @@ impl Roster {
                     })
                 });
             }
-            Event::News {
-                user,
-                news,
-                is_quiet,
-                summary,
-            } => {
-                let channels = self.channels.lock();
-                if let Some(listeners) = channels.get(&*[PERSONAL_PREFIX, user].concat()) {
-                    let news = Arc::new(PersonalNews {
-                        news: news.clone(),
-                        is_quiet,
-                        summary: summary.cloned(),
-                    });
-                    for (_, mailbox) in listeners.values() {
-                        mailbox.post(MailboxItem::News(news.clone()));
-                    }
-                }
-            }
-            Event::Queue(name) => {
-                if let Some((channel, listeners)) = self.channels.lock().get_key_value(name) {
-                    end_subscriptions(channel, listeners, UnsubscribeReason::Denied);
-                }
-                store.close_topic(name);
-            }
-            Event::NewsLost => {
-                let channels = self.channels.lock();
-                for (channel, listeners) in channels
-                    .iter()
-                    .filter(|(name, _)| name.starts_with(PERSONAL_PREFIX))
-                {
-                    end_subscriptions(channel, listeners, UnsubscribeReason::Resubscribe);
-                }
+            Event::News(page) => {
+                self.change_access(page);
+                tell_of_conversations(page, |user, news| self.tell(user, news));
+                store
+                    .room_followers
+                    .apply(page, |user, news| self.tell(user, || news.into()));
             }
             Event::Stale => {
                 let sockets = self.sockets.lock();
@@ -213,32 +239,81 @@ impl Roster {
         }
     }
 
-    /// Posts an event, which is encoded at most once for each codec.
+    /// Tells the subscriptions how a page of news changes their access.
+    fn change_access(&self, page: &Changes) {
+        let channels = self.channels.lock();
+        let change_all = |name: &str, log_index, change| {
+            if let Some((channel, listeners)) = channels.get_key_value(name) {
+                listeners
+                    .values()
+                    .for_each(|each| each.change_access(channel, log_index, change));
+            }
+        };
+        for name in &page.queues {
+            change_all(name, u64::MAX, AccessChange::Set(Access::Outsider));
+        }
+        if page.lost {
+            for name in channels
+                .keys()
+                .filter(|name| page.has_rooms || name.starts_with(PERSONAL_PREFIX))
+            {
+                change_all(name, u64::MAX, AccessChange::Unknown);
+            }
+        }
+        for event in &page.events {
+            for (user, change) in AccessChange::of(&event.change) {
+                let Some(user) = user else {
+                    change_all(&event.topic, event.log_index, change);
+                    continue;
+                };
+                let Some(listeners) = channels.get(&event.topic) else {
+                    continue;
+                };
+                let hash = self.hasher.hash_one(user);
+                let of_user = [WantedEvents::News, WantedEvents::Typing, WantedEvents::Joins]
+                    .into_iter()
+                    .flat_map(|hears| listeners.range((hears, hash, 0)..=(hears, hash, u64::MAX)));
+                for (_, each) in of_user.filter(|(_, each)| each.who.user == user) {
+                    each.change_access(&event.topic, event.log_index, change);
+                }
+            }
+        }
+    }
+
+    /// Posts news to a user's personal channel.
+    fn tell(&self, user: &str, news: impl FnOnce() -> PersonalNews) {
+        if let Some(listeners) = self.channels.lock().get(&*[PERSONAL_PREFIX, user].concat()) {
+            let news = Arc::new(news());
+            for each in listeners.values().filter(|each| each.is_started.load(Relaxed)) {
+                each.mailbox.post(MailboxItem::News(news.clone()));
+            }
+        }
+    }
+
+    /// Posts an event that `cause` has caused, and encodes it at most once for each codec. A socket does not get its own
+    /// typing.
     fn push(
         &self,
         channel: &str,
         hears: WantedEvents,
-        except: Option<&SocketIdentity>,
+        cause: &SocketIdentity,
         event: impl Fn() -> PushEvent,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
         let Some(listeners) = channels.get(channel) else {
             return;
         };
-        for (_, (who, mailbox)) in listeners.range((hears, 0)..) {
-            if except.is_none_or(|sender| sender.client != who.client) {
-                let encode = || mailbox.codec.encode(&Reply::push(channel, event()));
+        for (_, each) in listeners.range((hears, 0, 0)..) {
+            if (hears != WantedEvents::Typing || cause.client != each.who.client)
+                && each.hears_of(&cause.user)
+            {
+                let (mailbox, codec) = (&each.mailbox, each.mailbox.codec);
+                let encode = || codec.encode(&Reply::push(channel, event()));
                 mailbox.post(MailboxItem::Frame(
-                    frames[mailbox.codec as usize].get_or_insert_with(encode).clone(),
+                    frames[codec as usize].get_or_insert_with(encode).clone(),
                 ));
             }
         }
-    }
-}
-
-fn end_subscriptions(channel: &Arc<str>, listeners: &Listeners, ending: UnsubscribeReason) {
-    for (_, mailbox) in listeners.values() {
-        mailbox.post(MailboxItem::End(channel.clone(), ending));
     }
 }
 
@@ -303,12 +378,8 @@ impl Listener {
         self.key.0
     }
 
-    pub(super) fn start(&self, user: &User, mailbox: &Arc<Mailbox>) {
-        let mut channels = self.roster.channels.lock();
-        channels
-            .entry(self.channel.clone())
-            .or_default()
-            .insert(self.key, (user.who(), mailbox.clone()));
+    pub(super) fn start(&self) {
+        self.recipient.is_started.store(true, Relaxed);
     }
 }
 

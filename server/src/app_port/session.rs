@@ -22,7 +22,7 @@ use super::{
     port::Port,
     refusal::Refusal,
     roster::{RegisteredSocket, client_info},
-    store::SendOptions,
+    store::{Channel, SendOptions},
     user::User,
     wakeups::Wakeups,
     wire::{
@@ -156,7 +156,7 @@ impl Session {
                 Answer::Publish(Empty {})
             }
             Request::Presence(asked) => {
-                let present = store.presence(user, &asked.channel).await?;
+                let present = store.presence(user, self.channel(&asked.channel)).await?;
                 Answer::Presence(Presence {
                     presence: present
                         .iter()
@@ -165,7 +165,7 @@ impl Session {
                 })
             }
             Request::PresenceStats(asked) => {
-                let counts = store.presence_stats(user, &asked.channel).await?;
+                let counts = store.presence_stats(user, self.channel(&asked.channel)).await?;
                 let [num_clients, num_users] = counts.map(|count| count.try_into().unwrap_or(u32::MAX));
                 Answer::PresenceStats(PresenceStats {
                     num_clients,
@@ -210,6 +210,13 @@ impl Session {
             epoch: page.epoch.to_string(),
             offset: page.high_watermark,
         })
+    }
+
+    fn channel<'a>(&self, name: &'a str) -> Channel<'a> {
+        Channel {
+            name,
+            is_plain: self.state.lock().is_plain(name),
+        }
     }
 
     fn answer(&self, id: u32, answer: Answer) {

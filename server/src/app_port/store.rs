@@ -1,10 +1,10 @@
 //! The app port's only access to the cluster. **Each method takes the user**, and first checks that user's limits and
 //! rights.
 
-mod followed;
 mod headroom;
 mod health;
 mod reading;
+mod rooms;
 mod writing;
 
 use std::{fmt::Display, sync::Arc, time::Duration};
@@ -17,13 +17,14 @@ use tokio::{
 use wiber_client::{Client, calls::CallError};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{
-    calls::{Call, Declined, Reply},
+    calls::{Call, Caller, Declined, Reply},
+    chat_op::ChatRefusal,
     conversation::sorted_topic,
     denial,
+    rooms::check_room,
 };
 
 use self::{
-    followed::FollowedTopics,
     headroom::{FreeCapacity, Headroom},
     health::Failures,
 };
@@ -31,9 +32,12 @@ pub(super) use self::{
     reading::{Following, OpenedBy, size_of_body},
     writing::SendOptions,
 };
-use super::{limits::RefusingRateLimit, refusal::Refusal, rights::Right, user::User};
+use super::{
+    limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollowers, user::User,
+};
 use crate::{
     app_figures::{AppFigures, Cause},
+    app_queue::AppQueueBegun,
     cluster::Cluster,
     messages::Messages,
     people::{Admission, Attendance, NotAdmitted, People, PresenceGuard, SocketIdentity},
@@ -50,10 +54,20 @@ const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The bytes that one client takes up in a channel's presence list, not counting its name and `info`.
 const CLIENT_BYTES: usize = 100;
 
+/// A channel in a request that the gateway serves by itself.
+#[derive(Clone, Copy)]
+pub(super) struct Channel<'a> {
+    pub name: &'a str,
+    /// Whether a running subscription shows that the channel is no queue, room or conversation. Otherwise a node is asked,
+    /// so that a removal or a block holds at once.
+    pub is_plain: bool,
+}
+
 pub(super) struct Store {
     messages: Messages,
     client: Client,
-    people: People,
+    pub people: Arc<People>,
+    app_queue: AppQueueBegun,
     headroom: Mutex<Headroom>,
     cluster: Cluster,
     figures: Arc<AppFigures>,
@@ -61,7 +75,7 @@ pub(super) struct Store {
     recovery_needs_history: bool,
     /// The places of running reads and of running changes.
     places: [Semaphore; 2],
-    followed: FollowedTopics,
+    pub room_followers: RoomFollowers,
     logged: Mutex<LogInterval>,
 }
 
@@ -69,7 +83,7 @@ impl Store {
     pub(super) fn new(
         messages: Messages,
         client: Client,
-        people: People,
+        (people, app_queue): (Arc<People>, AppQueueBegun),
         cluster: Cluster,
         figures: Arc<AppFigures>,
         recovery_needs_history: bool,
@@ -78,19 +92,28 @@ impl Store {
             messages,
             client,
             people,
+            app_queue,
             cluster,
             figures,
             recovery_needs_history,
             failures: Mutex::default(),
             places: [MAX_RUNNING_CALLS; 2].map(Semaphore::new),
             headroom: Mutex::default(),
-            followed: FollowedTopics::default(),
+            room_followers: RoomFollowers::default(),
             logged: Mutex::default(),
         }
     }
 
     /// Checks that no operator has removed the user since `issued_s`, the issue time of the user's token.
     pub(super) async fn admit(&self, user: &User, issued_s: Option<i64>) -> Result<Admission, Refusal> {
+        // An earlier message would get no job.
+        let begun = timeout(
+            MAX_WAIT_FOR_PLACE,
+            self.app_queue.clone().wait_for(|begun| *begun),
+        )
+        .await
+        .is_ok();
+        begun.then_some(()).ok_or(Refusal::UNAVAILABLE)?;
         let _place = self.place_for_call(false).await?;
         self.people
             .admit(user.name(), issued_s)
@@ -114,20 +137,19 @@ impl Store {
         self.people.attend().await
     }
 
-    /// Adds a subscriber to the channel's presence list, but only if that user has the right to see the list.
-    pub(super) fn join_presence(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
-        user.may(Right::Presence, channel)
-            .then(|| self.people.join(channel, &user.who()))
+    /// Adds a subscriber to the channel's presence list. The user must have the right to see that list.
+    pub(super) fn join_presence(&self, user: &User, channel: &str) -> PresenceGuard {
+        self.people.join(channel, &user.who())
     }
 
     pub(super) async fn presence(
         &self,
         user: &User,
-        channel: &str,
+        channel: Channel<'_>,
     ) -> Result<Vec<Arc<SocketIdentity>>, Refusal> {
         self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
             .await?;
-        let present = self.people.presence(channel);
+        let present = self.people.presence(channel.name);
         let size = |who: &Arc<SocketIdentity>| {
             CLIENT_BYTES + who.user.len() + who.info.as_ref().map_or(0, String::len)
         };
@@ -145,22 +167,21 @@ impl Store {
     }
 
     /// Returns the numbers of present clients and users.
-    pub(super) async fn presence_stats(&self, user: &User, channel: &str) -> Result<[usize; 2], Refusal> {
+    pub(super) async fn presence_stats(
+        &self,
+        user: &User,
+        channel: Channel<'_>,
+    ) -> Result<[usize; 2], Refusal> {
         self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
             .await?;
-        Ok(self.people.presence_counts(channel))
+        Ok(self.people.presence_counts(channel.name))
     }
 
-    pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {
+    pub(super) async fn typing(&self, user: &User, channel: Channel<'_>, json: &str) -> Result<(), Refusal> {
         self.authorize(user, RefusingRateLimit::Typing, Right::Publish, channel)
             .await?;
-        self.people.typing(channel, &user.who(), json);
+        self.people.typing(channel.name, &user.who(), json);
         Ok(())
-    }
-
-    /// Stops delivering a topic that has become a queue.
-    pub(super) fn close_topic(&self, name: &str) {
-        self.followed.close(name);
     }
 
     /// Checks a request that the gateway serves by itself.
@@ -169,14 +190,14 @@ impl Store {
         user: &User,
         rate: RefusingRateLimit,
         right: Right,
-        channel: &str,
+        channel: Channel<'_>,
     ) -> Result<(), Refusal> {
         user.try_consume(rate)?;
-        check_right(user, right, channel)?;
-        if !self.followed.is_open(channel) {
-            self.open(channel, None).await?;
+        let caller = caller(user, right, channel.name)?;
+        if channel.is_plain {
+            return caller.is_granted.then_some(()).ok_or(Refusal::DENIED);
         }
-        Ok(())
+        self.open(channel.name, (caller, right), None).await.map(drop)
     }
 
     /// Returns `None` if no voter reports its status.
@@ -206,7 +227,16 @@ impl Store {
 
     fn call_refusal(&self, error: &CallError) -> Refusal {
         match error {
-            CallError::Declined(Declined::Denied) => Refusal::DENIED,
+            CallError::Declined(Declined::Denied | Declined::NotARoom | Declined::DeleteDenied) => {
+                Refusal::DENIED
+            }
+            CallError::Declined(Declined::NoSuchMessage) => Refusal::bad_request(&error.to_string()),
+            CallError::Declined(Declined::Refused(ChatRefusal::TooManyRows)) => {
+                self.log_and_refuse(error, Refusal::CLUSTER_LIMIT)
+            }
+            CallError::Declined(Declined::Refused(limit)) => {
+                Refusal::over_limit(Cause::Size, &limit.to_string())
+            }
             CallError::Declined(Declined::LostPosition) => Refusal::LOST_POSITION,
             CallError::Declined(Declined::CannotTell) => Refusal::CANNOT_TELL,
             CallError::Declined(Declined::NeedsSearch) => Refusal::too_fast(
@@ -225,8 +255,8 @@ impl Store {
     fn rejection_refusal(&self, error: &dyn Display) -> Refusal {
         let text = error.to_string();
         let refusal = match text.trim_start_matches("ERR ").split_once(' ') {
-            Some(("not_marked", reason)) if reason.contains("disk is full") => Refusal::DISK_FULL,
-            Some(("not_marked", reason)) if reason.contains("raise limits.") => Refusal::CLUSTER_LIMIT,
+            Some(("not_stored", reason)) if reason.contains("disk is full") => Refusal::DISK_FULL,
+            Some(("not_stored", reason)) if reason.contains("raise limits.") => Refusal::CLUSTER_LIMIT,
             Some(("too_many_tracked", _)) => Refusal::CLUSTER_LIMIT,
             _ if denial::is_of_connection(&text) => Refusal::UNAVAILABLE,
             _ => Refusal::not_available("the cluster refuses this; the gateway's log says why"),
@@ -244,10 +274,15 @@ impl Store {
     }
 }
 
-/// Checks the user's tokens. Only the nodes know whether the channel is a queue.
-fn check_right(user: &User, right: Right, channel: &str) -> Result<(), Refusal> {
-    if user.may(right, channel) {
-        return Ok(());
+/// Checks the user's tokens, and refuses the request if no room can have this name. Only the nodes know whether the channel
+/// is a room or a queue.
+fn caller(user: &User, right: Right, channel: &str) -> Result<Caller, Refusal> {
+    let is_granted = user.may(right, channel);
+    if is_granted || check_room(channel).is_ok() {
+        return Ok(Caller {
+            person: user.name().to_owned(),
+            is_granted,
+        });
     }
     Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION))
 }

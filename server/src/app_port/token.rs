@@ -9,7 +9,7 @@ use wiber_protocol::conversation::check_person;
 use super::{
     keys::Keys,
     refusal::Refusal,
-    rights::{Capability, RightSet},
+    rights::{Capability, GUARDED_CALLS, RightSet},
     warnings::warn_once,
 };
 
@@ -47,7 +47,7 @@ const LACKING_CLAIMS: [(&str, &str); 9] = [
         "single tokens cannot be revoked, so use `wiber users remove`",
     ),
 ];
-const CONNECTION_CLAIMS: &[&str] = &["info", "conversations", "caps", "channels"];
+const CONNECTION_CLAIMS: &[&str] = &["info", "conversations", "caps", "channels", "calls"];
 const SUBSCRIPTION_CLAIMS: &[&str] = &["allow", "client"];
 
 /// A timestamp from a token's claim, converted to Unix milliseconds. The claim itself is in seconds, with an optional
@@ -76,6 +76,8 @@ pub(super) struct Claims {
     pub caps: Option<Vec<Capability>>,
     /// The gateway subscribes the socket to these channels.
     pub channels: Option<BTreeSet<String>>,
+    /// Any value is accepted, because the claim is newer than the port, and a token may have it for another purpose.
+    calls: Option<Value>,
     /// Only a subscription token has this claim.
     channel: Option<String>,
     pub allow: Option<RightSet>,
@@ -202,6 +204,31 @@ impl Claims {
             .as_ref()
             .and_then(Value::as_str)
             .is_none_or(|named| named.is_empty() || named == id)
+    }
+
+    /// Returns those of [`GUARDED_CALLS`] that the claim `calls` names.
+    pub(super) fn calls(&self) -> Vec<&'static str> {
+        let Some(claim) = &self.calls else {
+            return Vec::new();
+        };
+        let names = claim.as_array().map_or(&[][..], Vec::as_slice);
+        if !claim.is_array()
+            || names
+                .iter()
+                .any(|name| GUARDED_CALLS.iter().all(|known| name != known))
+        {
+            warn_once(
+                "unknown call",
+                format_args!(
+                    "a token's claim `calls` must be a list of {}; ignoring the rest",
+                    GUARDED_CALLS.join(", ")
+                ),
+            );
+        }
+        GUARDED_CALLS
+            .into_iter()
+            .filter(|known| names.iter().any(|name| name == known))
+            .collect()
     }
 
     pub(super) fn issued_s(&self) -> Option<i64> {

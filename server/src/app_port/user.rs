@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
+use wiber_protocol::rooms::Access;
 
 use super::{
     limits::{Account, RefusingRateLimit},
@@ -44,6 +45,7 @@ impl User {
     pub(super) fn apply_claims(&self, claims: Claims) {
         Arc::make_mut(&mut self.who.write()).info = claims.info();
         let mut rights = self.rights.write();
+        rights.calls = claims.calls();
         rights.has_conversations = claims.conversations.unwrap_or(true);
         rights.set_caps(&self.name, claims.caps.unwrap_or_default());
         rights.claimed = claims.channels.unwrap_or_default();
@@ -68,6 +70,14 @@ impl User {
 
     pub(super) fn may(&self, right: Right, channel: &str) -> bool {
         self.rights.read().permits(self.name(), right, channel)
+    }
+
+    /// Returns whether the user has a right in a channel with this `access`. Blocks are left out of account.
+    pub(super) fn may_with(&self, access: Access, right: Right, channel: &str) -> bool {
+        match access {
+            Access::ByToken { .. } => self.may(right, channel),
+            _ => access.permits(right, false),
+        }
     }
 
     /// Counts one request against a rate limit, or refuses it if the limit is reached.

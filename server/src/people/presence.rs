@@ -268,6 +268,10 @@ impl Presence {
         self.channels.present_in(channel)
     }
 
+    pub(super) fn has_user(&self, channel: &str, user: &str) -> bool {
+        self.channels.has_named_user(channel, user)
+    }
+
     /// Returns the numbers of sockets and of users in `channel`.
     pub(super) fn counts(&self, channel: &str) -> [usize; 2] {
         self.channels.counts(channel)

@@ -1,4 +1,4 @@
-//! Keeps the recent changes of all conversations, called *news*. Every node indexes them by log index, so a reader can
+//! Keeps the recent changes of all conversations, rooms and blocks, called *news*. Every node indexes them by log index, so a reader can
 //! resume on another node.
 
 use std::{collections::VecDeque, sync::Arc};
@@ -11,6 +11,7 @@ use wiber_protocol::{
     conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
     people::{News, NewsKind, REMOVALS_TOPIC},
     record::Record,
+    rooms::{RoomChange, RoomEvent},
     rpc::PublishOutcome,
     topic_op::TopicAction,
 };
@@ -28,6 +29,8 @@ pub(crate) struct ConversationNews {
     kept: Mutex<RecentNews>,
     /// Notifies readers whenever a news item is added or a user is removed.
     pub changed: watch::Sender<()>,
+    /// The topic whose messages this node has last announced as jobs. Its holder has the turn to announce further ones.
+    pub announced: tokio::sync::Mutex<Arc<str>>,
 }
 
 #[derive(Default)]
@@ -43,6 +46,7 @@ enum Item {
     News(News, bool),
     /// A topic has become a queue.
     Queue(Arc<str>),
+    Room(RoomEvent),
 }
 
 fn news_size_bytes(item: &Item) -> usize {
@@ -50,6 +54,18 @@ fn news_size_bytes(item: &Item) -> usize {
         + match item {
             Item::News(news, _) => news.channel.len() + news.user.as_ref().map_or(0, String::len),
             Item::Queue(topic) => topic.len(),
+            Item::Room(event) => {
+                event.topic.len()
+                    + match &event.change {
+                        RoomChange::Founded | RoomChange::Purged => 0,
+                        RoomChange::Message { sender, .. } => sender.as_ref().map_or(0, String::len),
+                        RoomChange::Joined { person, row } | RoomChange::Read { person, row } => {
+                            person.len() + size_of_val(&*row.own)
+                        }
+                        RoomChange::Left { person } => person.len(),
+                        RoomChange::Block { blocker, blocked, .. } => blocker.len() + blocked.len(),
+                    }
+            }
         }
 }
 
@@ -126,7 +142,11 @@ impl ConversationNews {
             }
         }
         let markers = applied.markers.drain(..).map(|news| Item::News(news, false));
-        for item in markers.chain(applied.queues.drain(..).map(Item::Queue)) {
+        let queues = applied.queues.drain(..).map(Item::Queue);
+        for item in markers
+            .chain(queues)
+            .chain(applied.rooms.drain(..).map(Item::Room))
+        {
             kept.push(log_index, item);
             has_changed = true;
         }
@@ -166,6 +186,7 @@ impl ConversationNews {
             match news {
                 Item::News(news, is_quiet) => page.news.push((news.clone(), *is_quiet)),
                 Item::Queue(topic) => page.queues.push(topic.clone()),
+                Item::Room(event) => page.events.push(event.clone()),
             }
             page.next.log_index = *at;
         }

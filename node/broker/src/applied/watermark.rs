@@ -98,7 +98,7 @@ impl Watermarks {
                         consumers.wake_all(log_index);
                     }
                     Command::Steer(..) => touch_group(QUEUE_GROUP),
-                    Command::Schedule(_) | Command::Revoke(_) | Command::Mark(_) => {}
+                    Command::Schedule(_) | Command::Revoke(_) | Command::Mark(_) | Command::Chat(_) => {}
                     Command::Publish
                     | Command::Release
                     | Command::Note { .. }
@@ -155,6 +155,23 @@ impl Watermarks {
             .flatten()
         {
             if let Some(watchers) = roots.get(&Scope::Person(person.into())) {
+                watchers.wake_all(log_index);
+            }
+        }
+    }
+
+    /// Wakes the readers that watch the lists of the people for whom `is_concerned` holds. It is called without a lock.
+    pub(crate) fn notify_people_if(&self, log_index: u64, is_concerned: impl Fn(&str) -> bool) {
+        let as_person = |scope: &Scope| {
+            if let Scope::Person(person) = scope {
+                Some(person.clone())
+            } else {
+                None
+            }
+        };
+        let watched: Vec<_> = self.patterns.lock().roots.keys().map_while(as_person).collect();
+        for person in watched.into_iter().filter(|person| is_concerned(person)) {
+            if let Some(watchers) = self.patterns.lock().roots.get(&Scope::Person(person)) {
                 watchers.wake_all(log_index);
             }
         }

@@ -3,6 +3,7 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{
+    chat_op::ChatChange,
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, PAGE_SEGMENTS, SegmentSummary, around},
@@ -65,6 +66,18 @@ fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {
 
 const MARKER_DETAIL: &str = "stores how far a person has read";
 
+fn describe_chat_change(change: &ChatChange) -> &'static str {
+    match change {
+        ChatChange::Join { .. } => "adds or changes a participant",
+        ChatChange::Leave { .. } => "removes a participant",
+        ChatChange::Block { .. } => "changes a block",
+        ChatChange::Erase { .. } | ChatChange::Wiped { .. } => "erases a user of an application",
+        ChatChange::BeginAnnouncing | ChatChange::Pass(_) => {
+            "moves the position from which messages get jobs"
+        }
+    }
+}
+
 fn describe_hidden_topic_record(topic: &str) -> Option<&'static str> {
     match topic {
         wiber_protocol::conversation::MARKERS_TOPIC => Some(MARKER_DETAIL),
@@ -100,6 +113,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
                     Command::Steer(..) => Some("retries or cancels jobs".to_owned()),
                     Command::Mark(_) => Some(MARKER_DETAIL.to_owned()),
+                    Command::Chat(change) => {
+                        summary.topic.take_if(|topic| topic.is_empty());
+                        Some(describe_chat_change(change).to_owned())
+                    }
                     Command::Note { .. } => None,
                     Command::Restore(_) => Some("restores a topic from a backup".to_owned()),
                     Command::Step(_) => Some("stores a step of a job".to_owned()),

@@ -58,6 +58,11 @@ impl Session {
         self.check_keys(topic, None)
     }
 
+    /// Returns [`wiber_protocol::line::RecordDetails::access_index`] for the records of a room that have been read so far.
+    pub(super) fn access_index(&self, topic: &str) -> Option<u64> {
+        self.broker.replica.get()?.state.read().rooms.access_index(topic)
+    }
+
     /// Hides a group's key filter, `keys`, unless the user is allowed to read the topic. The filter could reveal the
     /// key of a record.
     pub(super) fn hide_filter(&self, topic: &str, keys: &mut Option<String>) {

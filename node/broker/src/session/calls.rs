@@ -1,7 +1,10 @@
 //! Serves [the calls of people who talk](wiber_protocol::calls). Each takes one commit or one shared read index.
 
+mod announcing;
+mod deleting;
 mod extent;
 mod reading;
+mod rooms;
 mod sending;
 
 use std::{sync::Arc, time::Duration};
@@ -11,8 +14,9 @@ use tokio::{
     time::timeout,
 };
 use wiber_protocol::{
-    calls::{Call, Declined, Position, Reply},
-    conversation::Mark,
+    calls::{Call, Caller, Declined, Position, Reply},
+    conversation::{Mark, side_of},
+    rooms::Right,
 };
 
 use self::extent::Extent;
@@ -53,6 +57,16 @@ pub enum CallError {
     Other(NotStored),
 }
 
+impl From<NotStored> for CallError {
+    fn from(error: NotStored) -> Self {
+        match error {
+            NotStored::Read(error) => error.into(),
+            NotStored::NoParticipant => Declined::Denied.into(),
+            error => Self::Other(error),
+        }
+    }
+}
+
 impl<E: Into<ReadError>> From<E> for CallError {
     fn from(error: E) -> Self {
         match error.into() {
@@ -85,13 +99,21 @@ impl Calls {
                 person,
                 position,
             } => Reply::Read(Box::pin(self.read(topic, person, &position)).await?),
-            Call::Open { topic, saved } => Reply::Opened(Box::pin(self.open(&topic, saved)).await?),
+            Call::Open {
+                topic,
+                caller,
+                right,
+                saved,
+            } => Reply::Opened(Box::pin(self.open(&topic, (&caller, right), saved)).await?),
             Call::History {
                 topic,
+                caller,
                 start,
                 epoch,
                 limit,
-            } => Reply::History(Box::pin(self.history(&topic, (start, &epoch), limit, cost)).await?),
+            } => {
+                Reply::History(Box::pin(self.history((&topic, &caller), (start, &epoch), limit, cost)).await?)
+            }
             Call::List {
                 person,
                 after,
@@ -104,6 +126,39 @@ impl Calls {
             Call::News { after, with_rows } => {
                 Reply::News(Box::pin(self.session.changes_for_gateway(after, with_rows)).await?)
             }
+            Call::Join { room, person, grant } => {
+                Reply::Joined(Box::pin(self.join(&room, &person, grant)).await?)
+            }
+            Call::Leave { room, person, is_own } => {
+                Reply::Changed(Box::pin(self.leave(&room, &person, is_own)).await?)
+            }
+            Call::Block {
+                blocker,
+                blocked,
+                holds,
+                is_own,
+            } => Reply::Changed(Box::pin(self.block([&blocker, &blocked], holds, is_own)).await?),
+            Call::Delete {
+                topic,
+                offset,
+                caller,
+            } => Reply::Changed(Box::pin(self.delete(&topic, offset, caller.as_ref(), cost)).await?),
+            Call::Erase { person, messages } => Reply::Erased(Box::pin(self.erase(&person, messages)).await?),
+            Call::Participants {
+                room,
+                after,
+                limit,
+                user,
+            } => Reply::Participants(
+                Box::pin(self.participants(&room, (after.as_deref(), limit), user.as_deref(), cost)).await?,
+            ),
+            Call::Rooms { after, limit } => {
+                Reply::Rooms(Box::pin(self.rooms(after.as_deref(), limit)).await?)
+            }
+            Call::Participations { person, after } => {
+                Reply::Participations(Box::pin(self.participations(&person, after.as_deref(), cost)).await?)
+            }
+            Call::Announce { queue, limit } => Reply::Changed(Box::pin(self.announce(&queue, limit)).await?),
         }))
     }
 
@@ -118,8 +173,13 @@ impl Calls {
     async fn read(&self, topic: String, person: String, position: &Position) -> Result<u64, CallError> {
         self.session.check_reader(&topic)?;
         let replica = self.replica()?;
+        // The gateway has checked the user's tokens for a conversation. Any other topic must be a room.
+        let caller = Caller {
+            is_granted: side_of(&topic, &person).is_some(),
+            person: person.clone(),
+        };
         let check = async || {
-            let extent = Extent::for_user(&replica, &topic)?;
+            let extent = Extent::for_user(&replica, &topic, &caller, Right::Subscribe)?;
             let holds = position.epoch.is_empty()
                 || position.offset == 0
                 || extent.has_epoch(&replica, &position.epoch).await?;
@@ -142,14 +202,7 @@ impl Calls {
             person,
             offset: position.offset,
         }];
-        Ok(self
-            .session
-            .mark_read_in(&marks, created?)
-            .await
-            .map_err(|error| match error {
-                NotStored::Read(error) => error.into(),
-                error => CallError::Other(error),
-            })?[0])
+        Ok(self.session.mark_read_in(&marks, created?).await?[0])
     }
 
     fn replica(&self) -> Result<Arc<Replica>, AccessError> {

@@ -1,7 +1,7 @@
 //! Lists and watches a person's conversations. A list has only the topics that the session's user may read.
 
 mod compat;
-mod hidden;
+pub(super) mod hidden;
 mod markers;
 mod news;
 mod removals;
@@ -82,13 +82,13 @@ impl Session {
             self.check_reader(topic)?;
             (vec![topic.as_str().into()], None)
         } else {
-            Walk::new(self, &replica, &query.person, None, false)
-                .page(query)
-                .await
+            let mut walk = Walk::new(self, &replica, &query.person, None);
+            if query.rooms {
+                walk.add_rooms().await;
+            }
+            walk.page(query).await
         };
-        let rows = summaries::summaries(&replica, &topics, &mut 0).await?;
-        page.conversations
-            .extend(rows.iter().filter_map(|row| row.for_person(&query.person)));
+        page.conversations = summaries::rows_of(&replica, &query.person, &topics, &mut 0).await?;
         Ok(page)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{ops::Deref, sync::Arc};
 
+use wiber_protocol::line::add_access_index;
 use wiber_protocol::line::{KeySubscribeCommand, Keys, SubscribeStart};
 use wiber_state::Committed;
 
@@ -147,6 +148,11 @@ impl AuthorizedSubscription {
             page = Page::from_records(Box::pin(results.next()).await?.as_slice(), renderer);
         }
         self.session.check_keys(&self.pattern, self.keys.as_deref())?;
+        if let Some(page) = &mut page
+            && let Some(access_index) = self.session.access_index(&self.pattern)
+        {
+            add_access_index(Arc::make_mut(&mut page.lines), 0, access_index);
+        }
         Ok(page)
     }
 

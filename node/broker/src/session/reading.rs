@@ -4,6 +4,7 @@ mod newest;
 
 use std::sync::Arc;
 
+use wiber_protocol::line::add_access_index;
 use wiber_protocol::line::{Consistency, ReadCommand, ReadSelect, ReadStart};
 use wiber_state::{Filter, Query, Selection, Start};
 
@@ -232,6 +233,14 @@ impl<'a> Reading<'a> {
 
     /// Appends the next page to `out`. Returns `Some` if that was the last page.
     pub async fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, ReadError> {
+        let (start, end) = (out.len(), self.write_records(out).await);
+        if let Some(access_index) = self.session.access_index(self.query.topic) {
+            add_access_index(out, start, access_index);
+        }
+        end
+    }
+
+    async fn write_records(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, ReadError> {
         if let Some((pages, end)) = &mut self.newest {
             if let Some((page, _charge)) = pages.pop_front() {
                 out.extend_from_slice(&page);

@@ -86,8 +86,28 @@ impl Report {
 
     /// Returns the number of rows of people in conversations.
     pub fn participant_count(&self) -> u64 {
-        let replica = self.0.broker.replica.get();
-        replica.map_or(0, |replica| replica.state.read().topics.totals().participants)
+        self.count(|state| state.topics.totals().participants + state.rooms.participant_count())
+    }
+
+    /// Returns the number of rooms, their participants and blocks, and its limit.
+    pub fn room_rows(&self) -> [u64; 2] {
+        [
+            self.count(|state| state.rooms.row_count()),
+            self.count(wiber_state::State::max_room_rows),
+        ]
+    }
+
+    /// Returns how many conversations and rooms have messages that wait for their jobs.
+    pub fn unannounced_count(&self) -> u64 {
+        self.count(|state| state.app_queues.waiting_count())
+    }
+
+    fn count(&self, count: fn(&wiber_state::State) -> u64) -> u64 {
+        self.0
+            .broker
+            .replica
+            .get()
+            .map_or(0, |replica| count(&replica.state.read()))
     }
 
     /// Returns the number of schedules whose runs are refused or overdue. Only the leader counts them.

@@ -1,11 +1,12 @@
 //! Decides which records a full disk accepts. Only a record that has a [`WritePurpose`] may use the reserved disk
 //! space.
 //!
-//! A record has a purpose if it deletes something, removes a user, or helps to drain a *queue*. In this file, a queue
+//! A record has a purpose if it deletes something, removes or restricts a user, or helps to drain a *queue*. In this file, a queue
 //! is any topic that deletes records once its consumers are done with them. The `match` expressions list every
 //! operation, so a new operation does not compile until its purpose is decided.
 
 use wiber_protocol::{
+    chat_op::{ChatChange, ChatOp},
     group_op::GroupAction,
     job::Steering,
     job_op::{SignalOp, StepAction, StepOp},
@@ -49,6 +50,15 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Publish | Command::Topic(TopicAction::Create { .. }) if topic == REMOVALS_TOPIC => {
             Some(Consuming)
         }
+        Command::Publish if let Some(ChatOp::Delete { .. }) = record.extras().chat_op.as_deref() => {
+            Some(Consuming)
+        }
+        Command::Chat(change) => match change {
+            ChatChange::Join { person, .. } => state.rooms.participation(topic, person).map(|_| Consuming),
+            ChatChange::Block { holds, .. } => holds.then_some(Consuming),
+            ChatChange::Leave { .. } | ChatChange::Erase { .. } | ChatChange::Wiped { .. } => Some(Consuming),
+            ChatChange::BeginAnnouncing | ChatChange::Pass(_) => None,
+        },
         Command::Publish if let Command::Step(op) = Command::classify(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),

@@ -90,7 +90,7 @@ impl Stamper {
         }
     }
 
-    /// Creates the record of a change to a read marker.
+    /// Creates the record of a change that concerns people.
     pub(crate) fn chat_op(&self, topic: &str, op: ChatOp) -> Record {
         let extras = Extras {
             chat_op: Some(Box::new(op)),

@@ -17,14 +17,14 @@ mod settings;
 mod stop;
 mod subscribe;
 mod topic;
-mod words;
+pub(crate) mod words;
 mod work;
 
 use std::fmt;
 
 pub use self::{
     connection::ConnectionCommand,
-    conversation::{ConversationCommand, ConversationQuery, ConversationReply},
+    conversation::{ConversationCommand, ConversationQuery, ConversationReply, check_participant},
     options::PublishOptions,
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},

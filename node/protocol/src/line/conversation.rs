@@ -143,13 +143,13 @@ impl ConversationPage {
     }
 }
 
-/// A conversation, as one of its two people sees it.
+/// A conversation or a room, as one person in it sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Conversation {
     pub topic: String,
-    /// The other person.
+    /// The other person. Empty for a room.
     pub with: String,
     /// The standard name of these two people's topic, with their names sorted. Only present if it differs from `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,13 +157,22 @@ pub struct Conversation {
     pub high_watermark: u64,
     /// The offset up to which the person has read, or 0.
     pub read: u64,
-    /// The offset up to which the other person has read, or 0.
+    /// The offset up to which the other person has read, or 0. It is 0 in a room, and for a blocked person.
     pub read_by_other: u64,
     /// The number of stored messages after `read`, without quiet ones and those that the person has sent.
     pub unread: u64,
     /// The newest stored message that is not quiet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<LastMessage>,
+    /// Whether the topic is a room.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub room: bool,
+    /// The number of a room's participants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub participants: Option<u64>,
+    /// Whether the person blocks the other person.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocked: bool,
 }
 
 /// The beginning of a conversation's newest message.

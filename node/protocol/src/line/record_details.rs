@@ -54,6 +54,24 @@ pub struct RecordDetails {
     /// Whether the job may have stored steps. If not, its worker need not ask for them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub steps: bool,
+    /// In a room, a log index at or after the last change before this record that took anybody's access away. Otherwise 0.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub access_index: u64,
+}
+
+/// Adds [`RecordDetails::access_index`] to each `RECORD` line in `lines`, from the byte `start` on.
+pub fn add_access_index(lines: &mut Vec<u8>, start: usize, access_index: u64) {
+    let end = format!(",\"access_index\":{access_index}}}\n");
+    for line in lines.split_off(start).split_inclusive(|byte| *byte == b'\n') {
+        match line
+            .strip_suffix(b"}\n")
+            .filter(|_| line.starts_with(RECORD_VERB.as_bytes()))
+        {
+            Some(fields) => lines.extend(fields.iter().chain(end.as_bytes())),
+            None => lines.extend_from_slice(line),
+        }
+    }
 }
 
 impl RecordDetails {
@@ -73,8 +91,22 @@ impl RecordDetails {
             .iter()
             .any(|name| line.contains(name));
         let plain = RecordLine::parse(line)?;
+        // Only this key's number can end the line, because every other line ends with the string `text`.
+        let before_number = line
+            .trim_end()
+            .trim_end_matches('}')
+            .trim_end_matches(|c: char| c.is_ascii_digit());
+        let number = before_number
+            .ends_with(r#""access_index":"#)
+            .then(|| &line[before_number.len()..]);
+        let access_index = number
+            .and_then(|number| number.trim_end().trim_end_matches('}').parse().ok())
+            .unwrap_or(0);
         if !has_rest {
-            return Ok(plain.into());
+            return Ok(Self {
+                access_index,
+                ..plain.into()
+            });
         }
         let ExtraFields {
             key,
@@ -100,6 +132,7 @@ impl RecordDetails {
             backoff_ms,
             last,
             steps,
+            access_index,
         })
     }
 }

@@ -182,7 +182,7 @@ impl Extras {
         self.imported().is_some() || self.restored.is_some()
     }
 
-    /// Returns whether the record changes a topic, a stream, a group, a schedule or a marker, or revokes connections.
+    /// Returns whether the record changes a topic, a stream, a group, a schedule or a participant, or revokes connections.
     pub fn is_change(&self) -> bool {
         self.topic_op.is_some()
             || self.stream_op.is_some()
@@ -190,7 +190,7 @@ impl Extras {
             || self.revocation.is_some()
             || matches!(
                 self.chat_op.as_deref(),
-                Some(ChatOp::Read { .. } | ChatOp::Adopt { .. })
+                Some(ChatOp::Read { .. } | ChatOp::Adopt { .. } | ChatOp::Change(_))
             )
             || matches!(self.job_op.as_deref(), Some(JobOp::Steer { .. }))
             || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())

@@ -174,6 +174,7 @@ impl Reader<'_> {
             Request::Jobs(command) => (any, PendingReply::Jobs(command)),
             Request::Schedule(command) => (any, PendingReply::Schedule(command)),
             Request::Conversation(command) => (any, PendingReply::Conversation(command)),
+            Request::Call(call) => (any, PendingReply::Call(call)),
             Request::Refusing(command) => (any, PendingReply::Refusing(command)),
             Request::Position(command) => (None, PendingReply::Position(command.into())),
             Request::People(command) => (any, PendingReply::People(command)),

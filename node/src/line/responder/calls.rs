@@ -1,4 +1,5 @@
 //! Serves a connection after `CALLS`: runs all its calls at once, and writes the answers that are ready together.
+//! Also answers the calls that come as a line.
 
 use bytes::BytesMut;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
@@ -11,7 +12,8 @@ use wiber_broker::{
     platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
-    calls::{ACCEPTED, Answer, Reply, put_frame, take_frame},
+    call_lines,
+    calls::{ACCEPTED, Answer, Call, Reply, put_frame, take_frame},
     codec::Reader,
     line::{InputLimits, LineError},
 };
@@ -134,6 +136,15 @@ impl Responder<'_> {
         }
     }
 
+    pub(super) async fn answer_call(&mut self, call: Call) -> Result<(), Disconnected> {
+        let calls = self.session.calls(self.pages.account.clone());
+        let result = self.wait(calls.serve(call, &mut 0)).await?;
+        let mut earlier = std::mem::take(&mut self.out);
+        call_lines::write_reply(&self.reply_to_call(result), &mut earlier);
+        self.out = earlier;
+        Ok(())
+    }
+
     /// Uses the empty output buffer to format the lines that other commands get, too.
     fn reply_to_call(&mut self, result: Result<Served, CallError>) -> Reply {
         match result {
@@ -141,7 +152,7 @@ impl Responder<'_> {
             Err(CallError::Declined(cause)) => return Reply::Declined(cause),
             Ok(Served::Sent(named, result)) => self.answer_publishes(&named, &[], result),
             Err(CallError::Write(error)) => self.out = refusals::write_error_line(error),
-            Err(CallError::Other(error)) => self.refuse_storing(error, "not_marked", "a user's channel"),
+            Err(CallError::Other(error)) => self.refuse_storing(error, "not_stored", "a user's channel"),
         }
         let line = String::from_utf8_lossy(self.out.trim_ascii_end()).into_owned();
         self.out.clear();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wiber_broker::{ConversationWatch, NotStored, platform::runtime};
-use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, Reply};
+use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, LineError, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
@@ -40,6 +40,7 @@ impl Responder<'_> {
     pub(super) fn refuse_storing(&mut self, error: NotStored, code: &str, subject: &str) {
         match error {
             NotStored::Read(error) => self.refuse_read(&error, subject),
+            NotStored::NoParticipant => LineError::NOT_A_PARTICIPANT.write(&mut self.out),
             NotStored::Unconfirmed => Reply::TimeoutWaitingCommit.write(&mut self.out),
             NotStored::Refused(reason) => {
                 let text = &format!("{code} {reason}");

@@ -265,7 +265,7 @@ impl Responder<'_> {
             PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
                 return LineError::NEEDS_KEY.write(&mut self.out);
             }
-            PublishOutcome::Work(_) if let Some(Request::Group(op)) = request => {
+            PublishOutcome::Work(_) | PublishOutcome::Chat(_) if let Some(Request::Group(op)) = request => {
                 return refusals::write_group_change_refusal(
                     outcome,
                     (topic, &op.group),

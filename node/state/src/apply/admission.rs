@@ -9,6 +9,7 @@ use std::{
 };
 
 use wiber_protocol::{
+    chat_op::ChatOp,
     job::FLOWS_FORMAT,
     job_op::{JobOutcome, Terms},
     record::Record,
@@ -154,6 +155,11 @@ impl State {
             && let Some(outcome) = self.dead_letter_refusal(topic, group, offset)
         {
             return Some(outcome);
+        }
+        if let Some(&ChatOp::Delete { target, created }) = extras.chat_op.as_deref()
+            && Command::classify(record) == Command::Publish
+        {
+            return self.deletion_refusal(&record.topic, target, created);
         }
         let topic = self.topics.get(&record.topic);
         let of_id = match enqueue_options(record) {

@@ -1,4 +1,4 @@
-//! Applies what people do in conversations: sending, and moving read markers.
+//! Applies what people do in conversations and rooms: sending, and moving read markers.
 
 use std::{
     ops::{Bound, Range},
@@ -11,12 +11,14 @@ use wiber_protocol::{
     jobs::QUEUE_GROUP,
     people::{News, NewsKind},
     record::Record,
+    rooms::{Right, RoomChange},
     rpc::PublishOutcome,
 };
 
 use crate::{
-    Key, State, Topic, format_refusal,
+    Command, Key, State, Topic, format_refusal,
     mutant::{self, Mutant},
+    participant::Participant,
 };
 
 /// Returns whether a node has searched the log for an earlier copy of `record`. Its id then cannot be too old.
@@ -53,19 +55,37 @@ impl State {
         })
     }
 
-    /// Refuses a user's message to a queue, and a message with `seen` that could be a repeat although the dedup window
-    /// lacks its id.
+    /// Returns the offsets at which a person may have sent messages.
+    pub fn offsets_sent_by(&self, name: &str, person: &str) -> Range<u64> {
+        match (self.rooms.rows.get(name, person), self.topics.get(name)) {
+            (Some(row), _) => row.participant.sent.offsets(),
+            (None, topic) => topic.map_or(0..0, |topic| topic.offsets_sent_by(side_of(name, person))),
+        }
+    }
+
+    /// Refuses the message of a person who may not write, and a message with `seen` that could be a repeat although the
+    /// dedup window lacks its id. Also refuses a second job for a message.
     pub(super) fn send_refusal(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
-        let ChatOp::Send { is_user, seen } = record.extras().chat_op.as_deref()? else {
-            return None;
+        let (is_user, seen) = match record.extras().chat_op.as_deref()? {
+            _ if Command::classify(record) != Command::Publish => return None,
+            ChatOp::Send { is_user, seen } => (*is_user, seen),
+            ChatOp::Announce(advance) if !self.app_queues.is_at(&record.topic, advance, &self.topics) => {
+                return Some(PublishOutcome::Chat(ChatOutcome::Outdated));
+            }
+            _ => return None,
         };
-        if *is_user && self.is_queue(&record.topic) {
+        let person = record.header(HEADER_SENDER)?;
+        let may_write = self
+            .rooms
+            .access(&record.topic, person)
+            .permits(Right::Publish, true)
+            || mutant::is_broken(Mutant::RightCheckedOnlyByNode);
+        if !may_write || is_user && self.is_queue(&record.topic) {
             return Some(PublishOutcome::Chat(ChatOutcome::Denied));
         }
         let seen = seen.filter(|_| !mutant::is_broken(Mutant::OutdatedSearchTrusted))?;
-        let side = side_of(&record.topic, record.header(HEADER_SENDER)?);
         let is_replaced = seen.created.is_some() && seen.created != topic.map(|topic| topic.created_index);
-        let has_unsearched = topic.is_some_and(|topic| topic.offsets_sent_by(side).end - 1 > seen.searched);
+        let has_unsearched = self.offsets_sent_by(&record.topic, person).end > seen.searched + 1;
         // After a topic is deleted, the dedup window no longer finds its earlier ids.
         let may_be_deleted =
             topic.is_some_and(|topic| topic.generation() > 0 && topic.log_start_offset > seen.searched + 1);
@@ -84,8 +104,8 @@ impl State {
                 seen.map_or(offset, |seen| seen.offset),
                 record.header(HEADER_QUIET).is_some(),
             );
-            self.move_marker(&record.topic, person, |topic, side| {
-                topic.mark_sent(side, seen, is_quiet);
+            self.move_marker(&record.topic, person, |row, _| {
+                row.mark_sent(offset, seen, is_quiet)
             });
         }
     }
@@ -105,7 +125,10 @@ impl State {
             ChatOp::Read {
                 ref person, offset, ..
             } => {
-                ChatOutcome::Read(self.move_marker(name, person, |topic, side| topic.mark_read(side, offset)))
+                let may_read = self.rooms.access(name, person).permits(Right::Subscribe, true);
+                let read = may_read
+                    .then(|| self.move_marker(name, person, |row, end| row.mark_read(offset.min(end))));
+                read.map_or(ChatOutcome::Denied, ChatOutcome::Read)
             }
             ChatOp::Adopt {
                 side,
@@ -118,7 +141,7 @@ impl State {
                     && !mutant::is_broken(Mutant::AdoptionLosesMarker)
                 {
                     let offset = self.topics.edit(name, 0, |topic| {
-                        topic.mark_read(side.into(), read);
+                        topic.edit_participant(side.into(), |row, end| row.mark_read(read.min(end)));
                         topic.markers()[usize::from(side)]
                     });
                     // The person has sent a message since the switch, and its news has waited for this moment.
@@ -128,18 +151,35 @@ impl State {
                 }
                 ChatOutcome::Read(read)
             }
-            ChatOp::Send { .. } => unreachable!("a message is no `Command::Mark`"),
+            _ => unreachable!("only markers are a `Command::Mark`"),
         })
     }
 
-    /// Runs `change` on an existing conversation with the side of `person`, and returns that person's marker.
-    fn move_marker(&mut self, name: &Arc<str>, person: &str, change: impl FnOnce(&mut Topic, usize)) -> u64 {
+    /// Runs `change` on the row of `person` and the newest offset of an existing topic. Returns that person's marker.
+    fn move_marker(
+        &mut self,
+        name: &Arc<str>,
+        person: &str,
+        change: impl FnOnce(&mut Participant, u64),
+    ) -> u64 {
+        if let Some(before) = self.rooms.participation(name, person) {
+            let (person, end) = (Arc::from(person), self.topics.high_watermark(name));
+            let row = self.rooms.edit_row(name, &person, |row| {
+                change(&mut row.participant, end);
+                row.participation()
+            });
+            let read = row.as_ref().map_or(0, |row| row.read);
+            if let Some(row) = row.filter(|row| *row != before) {
+                self.note_room_change(name, RoomChange::Read { person, row });
+            }
+            return read;
+        }
         let Some(side) = side_of(name, person) else {
             return 0;
         };
         let (before, offset) = self.topics.edit(name, 0, |topic| {
             let before = topic.markers()[side];
-            change(topic, side);
+            topic.edit_participant(side, change);
             (before, topic.markers()[side])
         });
         // A marker in the hidden topic could be higher, and news must not go back.

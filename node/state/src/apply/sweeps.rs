@@ -189,7 +189,9 @@ impl State {
                 let is_complete = self.delayed.remove_some(name, work)
                     && self.schedules.remove_some(name, work)
                     && self.consumers.remove_some(name, work)
-                    && self.streams.tasks.remove_some(name, None, work);
+                    && self.streams.tasks.remove_some(name, None, work)
+                    && self.app_queues.forget_topic(name, work)
+                    && self.empty_room(name, work);
                 if is_complete {
                     self.topics.delete(name, self.clock_ms);
                     self.delete_markers(name);

@@ -10,6 +10,7 @@ use wiber_protocol::{
     job_op::{Cancellable, JobOp},
     jobs::Whereabouts,
     record::{Origin, Record},
+    rooms::RoomChange,
     rpc::PublishOutcome,
     settings::TopicPolicy,
     topic_op::TopicAction,
@@ -62,6 +63,9 @@ impl State {
         };
         if let Some(jobs) = self.jobs_to_purge(record) {
             unfinished = unfinished.or(self.start_task(name, SweepTask::Cancellation(jobs)));
+        }
+        if matches!(op, TopicAction::Purge { .. } | TopicAction::Delete) && self.rooms.is_room(name) {
+            self.note_room_change(name, RoomChange::Purged);
         }
         let removed = before - self.record_count(name);
         self.ids.remember(

@@ -305,6 +305,13 @@ impl Topic {
         self.repeat(MAX_DELETIONS_AT_ONCE, Self::enforce_settings_step);
     }
 
+    /// Exempts the topic from the cluster's `retention`, which skips every topic that has settings.
+    pub(crate) fn keep_history(&mut self) {
+        if self.settings().is_none() {
+            self.configure(TopicPolicy::default());
+        }
+    }
+
     /// Removes the topic's own settings, so that the cluster's retention applies again. To catch up with the other
     /// topics, deletes the records up to the log entry `expired`.
     pub(crate) fn use_cluster_retention(&mut self, expired: Option<u64>) {
@@ -352,11 +359,45 @@ impl Topic {
         is_oldest
     }
 
+    /// Deletes any one record, and leaves a gap. A span is split for that, so its other records stay untracked.
+    pub(crate) fn cut_out(&mut self, offset: u64) {
+        let at = self.spans.partition_point(|span| span.end() <= offset);
+        let Some(span) = self.spans.get(at).copied().filter(|span| span.first <= offset) else {
+            self.table_mut().and_then(|table| table.remove(offset));
+            return;
+        };
+        let part = |first: u64, end: u64| {
+            let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
+            let bytes = span.bytes_of(end - span.first) - span.bytes_of(first - span.first);
+            Span {
+                first,
+                count: narrow(end - first),
+                bytes: narrow(bytes),
+                ..span
+            }
+        };
+        self.spans.remove(at);
+        for rest in [part(offset + 1, span.end()), part(span.first, offset)] {
+            if rest.count > 0 {
+                self.spans.insert(at, rest);
+            }
+        }
+        self.span_records -= 1;
+        self.span_bytes -= u64::from(part(offset, offset + 1).bytes);
+        let rare = self.rare_mut();
+        rare.cut_segment = Some(rare.cut_segment.unwrap_or(u64::MAX).min(span.segment));
+        rare.cut_offsets.push(offset);
+    }
+
     /// Returns the offsets of the records that were deleted from the middle of the topic since the last call.
     pub(crate) fn take_dropped(&mut self) -> Vec<u64> {
-        self.table_mut()
-            .map(|table| std::mem::take(&mut table.dropped))
-            .unwrap_or_default()
+        let Some(rare) = &mut self.rare else {
+            return Vec::new();
+        };
+        let mut dropped =
+            (rare.table.as_mut()).map_or_else(Vec::new, |table| std::mem::take(&mut table.dropped));
+        dropped.extend(std::mem::take(&mut rare.cut_offsets));
+        dropped
     }
 
     /// Returns how many records were replaced by newer records of their keys since the last call.

@@ -6,6 +6,7 @@
 //! ```text
 //! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
 //!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [participants] · [table]
+//!       · [segment from which on the new spans replace the earlier ones]
 //!       · bytes of the first span · count · { new span: first · count · bytes · clock_ms · segment }*
 //!       · count · { new range: segment · base_offset · first run · run count }*
 //!       · count · { new copied run: last_offset · log_index }*
@@ -30,6 +31,7 @@ const HAS_TABLE: u8 = 4;
 const BY_CLUSTER_TIME: u8 = 8;
 const HAS_ENDS: u8 = 16;
 const HAS_PARTICIPANTS: u8 = 32;
+const REPLACES_SPANS: u8 = 64;
 
 wire! { Compact:
     struct Span { first, count, bytes, clock_ms, segment }
@@ -72,6 +74,8 @@ impl Topic {
         put!(out, self.log_start_offset, self.last_log_index);
         let participants =
             (self.participants.as_deref()).filter(|_| !mutant::is_broken(Mutant::ParticipantsNotSaved));
+        let cut_segment = (self.rare.as_ref().and_then(|rare| rare.cut_segment))
+            .filter(|segment| *segment < since.segment && !mutant::is_broken(Mutant::DeletionNotSaved));
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         out.put_u8(
             flag(HAS_SETTINGS, self.has_settings)
@@ -79,6 +83,7 @@ impl Topic {
                 | flag(BY_CLUSTER_TIME, self.uncounted_downtime_ms().is_some())
                 | flag(HAS_ENDS, self.deletion_counts().is_some())
                 | flag(HAS_PARTICIPANTS, participants.is_some())
+                | flag(REPLACES_SPANS, cut_segment.is_some())
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -100,10 +105,14 @@ impl Topic {
         if let Some(table) = self.table() {
             table.put(out, since == EncodingBaseline::START);
         }
+        if let Some(segment) = cut_segment {
+            put_varint(out, segment);
+        }
+        let first_segment = cut_segment.unwrap_or(since.segment);
         put_varint(out, self.spans.front().map_or(0, |span| span.bytes.into()));
         let spans = self
             .spans
-            .range(self.spans.partition_point(|span| span.segment < since.segment)..);
+            .range(self.spans.partition_point(|span| span.segment < first_segment)..);
         put_rows(out, spans.copied());
         let ranges = &self.segment_ranges;
         let ranges = ranges[ranges.partition_point(|range| range.segment < since.segment)..].iter();
@@ -115,6 +124,9 @@ impl Topic {
 
     pub(crate) fn mark_saved(&mut self) {
         self.is_changed = false;
+        if let Some(rare) = &mut self.rare {
+            rare.cut_segment = None;
+        }
         let high_watermark = self.high_watermark;
         if let Some(table) = self.table_mut() {
             table.mark_saved(high_watermark);
@@ -158,6 +170,13 @@ impl Topic {
                 .read_changes(reader)?;
         } else if let Some(rare) = &mut self.rare {
             rare.table = None;
+        }
+        if flags & REPLACES_SPANS != 0 {
+            let segment = reader.varint("first replaced span")?;
+            while let Some(span) = self.spans.pop_back_if(|span| span.segment >= segment) {
+                self.span_records -= u64::from(span.count);
+                self.span_bytes -= u64::from(span.bytes);
+            }
         }
         let first_bytes = reader.varint_u32("first span")?;
         self.read_lists(reader)?;

@@ -1,9 +1,4 @@
-//! The participants of a conversation, and what is unread for them.
-//!
-//! A message changes only its sender's row. Unread messages are counted when somebody asks: they are the stored records
-//! after the marker, without the topic's quiet offsets and the row's own offsets.
-
-mod ranges;
+//! The two [participants](crate::participant) of a conversation, and what is unread in a conversation or a room.
 
 use std::ops::Range;
 
@@ -12,77 +7,32 @@ use wiber_protocol::{
     codec::Compact,
     conversation::{HEADER_SENDER, people_of},
     record::Record,
-    wire, wire_with,
+    rooms::Tally,
+    wire,
 };
 
-use self::ranges::Ranges;
 use super::{Arrival, Topic};
 use crate::{
-    mutant::{self, Mutant},
     now::Format,
+    participant::{Participant, Quiet, Ranges, Sent},
 };
+
+/// A [`Tally`] describes at most this many stretches of the topic exactly, and counts the rest.
+const MAX_TALLY_STEPS: usize = 1_024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Participants {
     /// By [side](wiber_protocol::conversation::side_of).
     rows: [Participant; 2],
-    /// The quiet messages that somebody has not read, and those at the topic's end.
-    quiet: Ranges,
-    /// While the topic ends with quiet messages, the index of the log entry with the message before them.
-    listed_index: Option<u64>,
+    /// Has the quiet messages that somebody has not read, and those at the topic's end.
+    quiet: Quiet,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Participant {
-    /// The read marker.
-    read: u64,
-    /// All messages of the person lie in `first_sent..=last_sent`. `last_sent` is 0 if there is none.
-    first_sent: u64,
-    last_sent: u64,
-    /// `None` in the usual case, where the marker has passed all that the person has sent.
-    own: Option<Box<OwnMessages>>,
-}
-
-/// A person's messages after their marker.
-#[derive(Clone, Debug, Default)]
-struct OwnMessages {
-    ordinary: Ranges,
-    quiet: Ranges,
-}
-
-wire! { Compact:
-    struct Participants { rows, quiet, listed_index }
-    struct Participant { read, first_sent, last_sent, own }
-    struct OwnMessages { ordinary, quiet }
-}
-wire_with! { Compact, Box<OwnMessages>, |own, out| wiber_protocol::put!(out, **own), |reader, what| reader.get(what).map(Box::new) }
-
-impl Participant {
-    /// Moves the marker to `offset`, and then over the person's own messages.
-    fn advance(&mut self, offset: u64) {
-        if offset > self.read || mutant::is_broken(Mutant::MarkerMovesBack) {
-            self.read = offset;
-        }
-        let Some(own) = &mut self.own else { return };
-        while let Some(run) = (own.ordinary.around(self.read + 1)).or_else(|| own.quiet.around(self.read + 1))
-        {
-            self.read = run.end - 1;
-        }
-        own.ordinary.forget_below(self.read + 1);
-        own.quiet.forget_below(self.read + 1);
-        self.own.take_if(|own| own.ordinary.len() + own.quiet.len() == 0);
-    }
-}
+wire! { Compact: struct Participants { rows, quiet } }
 
 impl Participants {
-    fn all_ranges(&self) -> impl Iterator<Item = &Ranges> {
-        let own = self.rows.iter().filter_map(|row| row.own.as_deref());
-        own.flat_map(|own| [&own.ordinary, &own.quiet])
-            .chain([&self.quiet])
-    }
-
     pub(super) fn encoded_bytes(&self) -> usize {
-        32 + 12 * self.all_ranges().map(Ranges::len).sum::<usize>()
+        32 + 12 * (self.quiet.offsets.len() + self.rows.iter().map(Participant::range_count).sum::<usize>())
     }
 }
 
@@ -95,35 +45,81 @@ impl Topic {
     /// Counts the messages after the offset `read` that are unread for one side.
     pub fn unread(&self, side: usize, read: u64) -> u64 {
         let skipped = self.participants.as_ref().map_or(0, |all| {
-            let own = all.rows[side].own.as_ref().map(|own| &own.ordinary);
-            let sets = own.into_iter().chain([&all.quiet]);
+            let sets = all.rows[side]
+                .own_messages()
+                .into_iter()
+                .chain([&all.quiet.offsets]);
             sets.map(|set| set.count_from(read + 1, |range| self.count(range)))
                 .sum()
         });
         self.count(read + 1..u64::MAX) - skipped
     }
 
-    /// Returns the offset of the newest stored message that is not known to be quiet. It can be a quiet one only if
-    /// later messages were deleted.
+    /// Describes the stored messages after the offset `after` that are not in `quiet`.
+    pub(crate) fn tally(&self, quiet: &Ranges, after: u64) -> Tally {
+        let mut tally = Tally {
+            covered: self.high_watermark + 1,
+            ..Tally::default()
+        };
+        let (mut skipped, mut visited) = (quiet.exact().rev().peekable(), 0);
+        for _ in 0..MAX_TALLY_STEPS {
+            let Some(mut stored) = self
+                .stored_range_before(tally.covered)
+                .filter(|stored| stored.end > after + 1)
+            else {
+                tally.covered = 0;
+                return tally;
+            };
+            if stored.end <= quiet.exact_from() {
+                break;
+            }
+            while skipped.next_if(|run| run.start >= stored.end).is_some() {}
+            let (start, is_counted) = match skipped.peek() {
+                Some(run) if run.end >= stored.end => (run.start, false),
+                run => (run.map_or(quiet.exact_from(), |run| run.end), true),
+            };
+            stored.start = stored.start.max(start);
+            match tally.runs.last_mut() {
+                _ if !is_counted => {}
+                Some(newer) if newer.0 == stored.end => newer.0 = stored.start,
+                _ => tally.runs.push((stored.start, stored.end)),
+            }
+            (tally.covered, visited) = (stored.start, visited + stored.end - stored.start);
+        }
+        let below = |range: Range<u64>| range.end.min(tally.covered).saturating_sub(range.start);
+        tally.older =
+            (self.records() - visited).saturating_sub(quiet.count_from(self.log_start_offset, below));
+        tally
+    }
+
+    /// Returns the offset of a conversation's newest stored message that is not known to be quiet. It can be a quiet one
+    /// only if later messages were deleted.
     pub fn last_line(&self) -> Option<u64> {
-        let mut last = self.previous_stored(u64::MAX)?;
-        while let Some(quiet) = self.participants.as_ref().and_then(|all| all.quiet.around(last)) {
-            last = self.previous_stored(quiet.start)?;
+        match &self.participants {
+            Some(all) => self.last_line_before(u64::MAX, &all.quiet.offsets),
+            None => self.previous_stored(u64::MAX),
+        }
+    }
+
+    pub(crate) fn last_line_before(&self, before: u64, quiet: &Ranges) -> Option<u64> {
+        let mut last = self.previous_stored(before)?;
+        while let Some(run) = quiet.around(last) {
+            last = self.previous_stored(run.start)?;
         }
         Some(last)
     }
 
     /// Returns the offsets at which a person may have sent messages. `side` is `None` for somebody without a row.
-    pub fn offsets_sent_by(&self, side: Option<usize>) -> Range<u64> {
+    pub(crate) fn offsets_sent_by(&self, side: Option<usize>) -> Range<u64> {
         match self.participants.as_ref().zip(side) {
-            Some((all, side)) => all.rows[side].first_sent..all.rows[side].last_sent + 1,
+            Some((all, side)) => all.rows[side].sent.offsets(),
             None => 1..self.high_watermark + 1,
         }
     }
 
     /// Returns the log index by which lists sort the conversation.
     pub(crate) fn listed_index(&self) -> u64 {
-        (self.participants.as_ref().and_then(|all| all.listed_index)).unwrap_or(self.last_log_index)
+        (self.participants.as_ref().and_then(|all| all.quiet.listed_index)).unwrap_or(self.last_log_index)
     }
 
     pub(crate) fn participant_count(&self) -> u64 {
@@ -132,13 +128,12 @@ impl Topic {
 
     fn participants_mut(&mut self) -> &mut Participants {
         // Either person may have sent the messages from before the rows, and those of a deleted conversation.
-        let earlier = self.offsets_sent_by(None);
+        let earlier = Sent::any_up_to(self.high_watermark);
         self.participants.get_or_insert_with(|| {
-            let mut all = Box::<Participants>::default();
-            for row in all.rows.iter_mut().filter(|_| !earlier.is_empty()) {
-                (row.first_sent, row.last_sent) = (earlier.start, earlier.end - 1);
-            }
-            all
+            Box::new(Participants {
+                rows: [0, 1].map(|_| Participant::new(0, earlier)),
+                quiet: Quiet::default(),
+            })
         })
     }
 
@@ -147,54 +142,31 @@ impl Topic {
         if format.at_least(PARTICIPANTS_FORMAT)
             && let Some(people) = people_of(&record.topic)
         {
-            let (offset, listed_index) = (self.high_watermark + 1, self.listed_index());
+            let (offset, last_index) = (self.high_watermark + 1, self.last_log_index);
             let (all, sender) = (self.participants_mut(), record.header(HEADER_SENDER));
             if let Some(side) = people.iter().position(|person| Some(&**person) == sender) {
-                let row = &mut all.rows[side];
-                if row.last_sent == 0 {
-                    row.first_sent = offset;
-                }
-                row.last_sent = offset;
+                all.rows[side].sent.add(offset);
             }
-            all.listed_index = record.header(HEADER_QUIET).map(|_| listed_index);
-            if all.listed_index.is_some() && !mutant::is_broken(Mutant::QuietCountsAsUnread) {
-                all.quiet.push(offset);
-            }
+            all.quiet
+                .add(offset, record.header(HEADER_QUIET).is_some(), last_index);
         }
         self.add(record, arrival)
     }
 
-    /// Notes that one side has sent the newest message after reading up to `seen`.
-    pub(crate) fn mark_sent(&mut self, side: usize, seen: u64, is_quiet: bool) {
-        let (offset, row) = (self.high_watermark, &mut self.participants_mut().rows[side]);
-        if seen.max(row.read) + 1 >= offset {
-            return self.mark_read(side, offset);
-        }
-        let own = row.own.get_or_insert_default();
-        if is_quiet {
-            &mut own.quiet
-        } else {
-            &mut own.ordinary
-        }
-        .push(offset);
-        self.mark_read(side, seen);
-    }
-
-    /// Moves the marker of one side. It never moves back, or past the end.
-    pub(crate) fn mark_read(&mut self, side: usize, offset: u64) {
+    /// Changes the row of one side. `change` also gets the topic's newest offset.
+    pub(crate) fn edit_participant(&mut self, side: usize, change: impl FnOnce(&mut Participant, u64)) {
         let (end, all) = (self.high_watermark, self.participants_mut());
-        all.rows[side].advance(offset.min(end));
+        change(&mut all.rows[side], end);
         let first_unread = all.rows[0].read.min(all.rows[1].read) + 1;
-        all.quiet.forget_below(first_unread.min(end));
+        all.quiet.offsets.forget_below(first_unread.min(end));
     }
 
     pub(super) fn has_consistent_participants(&self) -> bool {
         let end = self.high_watermark;
         self.participants.as_ref().is_none_or(|all| {
             self.exists()
-                && all.all_ranges().all(|set| set.is_consistent(end))
-                && (all.rows.iter())
-                    .all(|row| row.read <= end && [row.first_sent, row.last_sent, end].is_sorted())
+                && all.quiet.offsets.is_consistent(end)
+                && all.rows.iter().all(|row| row.is_consistent(end))
         })
     }
 }

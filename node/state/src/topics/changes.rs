@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use wiber_protocol::{settings::TopicPolicy, topic_op::CONVERSATION_PREFIX};
+use wiber_protocol::topic_op::CONVERSATION_PREFIX;
 
 use super::{Topics, is_hidden, summary::SummaryRow};
 use crate::{
@@ -100,17 +100,15 @@ impl Topics {
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
             topic.undelete();
-            // Exempt a conversation's topic from the cluster's `retention`. `retention` skips every topic that has its
-            // own settings, so it is enough to assign the default settings.
-            if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
-                topic.configure(TopicPolicy::default());
+            if is_format_2 && name.starts_with(CONVERSATION_PREFIX) {
+                topic.keep_history();
             }
             change(topic)
         })
     }
 
     /// Returns a topic, unless its settings forbid deleting records.
-    pub(crate) fn deletable(&self, name: &str) -> Option<&Topic> {
+    pub fn deletable(&self, name: &str) -> Option<&Topic> {
         self.get(name)
             .filter(|topic| !topic.effective_settings().deny_delete)
     }

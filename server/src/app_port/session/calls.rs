@@ -10,15 +10,18 @@ use wiber_client::Published;
 use wiber_protocol::{
     calls::{Position, Start},
     conversation::DEFAULT_CONVERSATIONS,
+    rooms::DEFAULT_PAGE,
 };
 
 use super::Session;
 use crate::{
     app_figures::Cause,
     app_port::{
+        limits::RefusingRateLimit,
         news::Row,
         payload::{Payload, parse_portable_json, stored_publication},
         refusal::Refusal,
+        rights::GUARDED_CALLS,
         store::SendOptions,
         user::User,
         wire::{
@@ -94,6 +97,33 @@ struct TypingCall {
     data: Option<Value>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ParticipantsCall {
+    channel: String,
+    after: Option<String>,
+    limit: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaveCall {
+    channel: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BlockCall {
+    user: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeleteCall {
+    channel: String,
+    offset: u64,
+}
+
 impl Session {
     pub(super) async fn call(&self, user: &User, call: &Rpc) -> Result<Vec<u8>, Refusal> {
         let store = &self.port.store;
@@ -137,16 +167,50 @@ impl Session {
                         "`data` has at most 1024 bytes and 64 levels",
                     ));
                 }
-                store.typing(user, &channel, &data).await?;
+                store.typing(user, self.channel(&channel), &data).await?;
                 json!({})
             }
+            method if GUARDED_CALLS.contains(&method) => Box::pin(self.guarded_call(user, call)).await?,
             _ => {
                 return Err(Refusal::not_available(
-                    "the calls are send, read, conversations, history and typing",
+                    "the calls are send, read, conversations, history, typing, participants, leave, block, unblock and delete",
                 ));
             }
         };
         Ok(result.to_string().into())
+    }
+
+    async fn guarded_call(&self, user: &User, call: &Rpc) -> Result<Value, Refusal> {
+        if !user.rights.read().calls.contains(&call.method.as_str()) {
+            user.try_consume(RefusingRateLimit::Reads)?;
+            return Err(Refusal::CALL_NOT_CLAIMED);
+        }
+        let store = &self.port.store;
+        let changed = match call.method.as_str() {
+            "participants" => {
+                let ParticipantsCall {
+                    channel,
+                    after,
+                    limit,
+                } = arguments(call)?;
+                return Ok(json!(
+                    store
+                        .participants(user, channel, after, limit.unwrap_or(DEFAULT_PAGE))
+                        .await?
+                ));
+            }
+            "leave" => store.leave(user, arguments::<LeaveCall>(call)?.channel).await?,
+            "delete" => {
+                let DeleteCall { channel, offset } = arguments(call)?;
+                store.delete(user, channel, offset).await?
+            }
+            method => {
+                store
+                    .block(user, arguments::<BlockCall>(call)?.user, method == "block")
+                    .await?
+            }
+        };
+        Ok(json!({"changed": changed}))
     }
 
     pub(super) async fn send(

@@ -5,7 +5,10 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use super::{Session, subscribing::Source};
+use super::{
+    Session,
+    subscribing::{Source, Subscription},
+};
 use crate::app_port::{
     cursor::Stop,
     mailbox::MailboxItem,
@@ -25,11 +28,11 @@ impl Session {
                 (MailboxItem::News(news), Some(user)) => {
                     frames.extend(news.for_user(user).map(|push| self.mailbox.codec.encode(&push)));
                 }
-                (MailboxItem::End(channel, ending), Some(user)) => {
-                    self.end_subscription(&mut state, user, &channel, ending);
+                (MailboxItem::Review(channel), Some(user)) => {
+                    self.review(&mut state, user, &channel);
                     task.wake_by_ref();
                 }
-                (MailboxItem::News(_) | MailboxItem::End(..), _) => {}
+                (MailboxItem::News(_) | MailboxItem::Review(_), _) => {}
             }
         }
         let Some(user) = self.user() else {
@@ -37,11 +40,20 @@ impl Session {
         };
         let mut bytes = 0;
         for (channel, waker) in self.woken_channels.take(task) {
-            let Some(Source::Topic(cursor)) = state.find(&channel).map(|found| &mut found.source) else {
+            let Some(Subscription {
+                source: Source::Topic(cursor),
+                listener,
+                ..
+            }) = state.find(&channel)
+            else {
                 continue;
             };
             let context = &mut Context::from_waker(&waker);
-            while let Poll::Ready(next) = cursor.poll_frame(context, self.mailbox.codec, &user.account) {
+            while let Poll::Ready(next) = cursor.poll_frame(
+                context,
+                self.mailbox.codec,
+                (&user.account, &listener.recipient.access),
+            ) {
                 let frame = match next {
                     Ok(frame) => frame,
                     Err(Stop::LostPosition) => {
@@ -49,6 +61,8 @@ impl Session {
                         task.wake_by_ref();
                         break;
                     }
+                    // The mailbox gets a `Review` with every change of the access.
+                    Err(Stop::Access) => break,
                     Err(Stop::Stale) => {
                         self.mailbox.close(Refusal::NOT_CURRENT);
                         break;

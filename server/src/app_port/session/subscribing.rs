@@ -1,15 +1,17 @@
 //! Starts and ends the subscriptions of a socket.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout_at};
+use wiber_protocol::{conversation::people_of, rooms::Access};
 
 use super::{Sdk, Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
         refusal::{Refusal, UnsubscribeReason},
-        rights::Right,
+        rights::{PERSONAL_PREFIX, Right},
+        room_followers::RoomFollower,
         roster::{Listener, RegisteredSocket, WantedEvents},
         store::OpenedBy,
         token::Claims,
@@ -34,7 +36,9 @@ const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
 
 pub(super) enum Source {
     /// The user's personal channel. Its notifications arrive through the mailbox.
-    Personal,
+    Personal {
+        _rooms: Arc<RoomFollower>,
+    },
     Topic(Box<Cursor>),
     /// The client was told to subscribe again. While the gateway waits for it, the client stays in the presence list
     /// and keeps the rights of its subscription token.
@@ -58,6 +62,15 @@ impl Subscription {
 impl State {
     pub(super) fn find(&mut self, channel: &str) -> Option<&mut Subscription> {
         self.subscriptions.get_mut(channel)
+    }
+
+    /// Returns whether a running subscription shows that only tokens decide in a channel.
+    pub(super) fn is_plain(&self, channel: &str) -> bool {
+        let access = self
+            .subscriptions
+            .get(channel)
+            .map(|found| found.listener.recipient.access.current());
+        access == Some(Ok(Access::PLAIN)) && people_of(channel).is_none()
     }
 
     /// Removes a subscription together with the rights of its token.
@@ -108,7 +121,7 @@ impl Session {
         let mut state = self.state.lock();
         let (mut subscription, mut subscribed) =
             opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
-        subscription.present = present.filter(|_| user.may(Right::Presence, &asked.channel));
+        subscription.present = present;
         if let Some(claims) = token {
             subscription.expires_ms = claims.expires_ms();
             subscribed.ttl = claims.ttl_s(now_ms());
@@ -132,22 +145,44 @@ impl Session {
             // as 0 when it uses Protobuf.
             OpenedBy::Claim => WantedEvents::News,
             OpenedBy::Client if !asked.join_leave => WantedEvents::Typing,
-            OpenedBy::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
-            OpenedBy::Client => return Err(Refusal::DENIED),
+            OpenedBy::Client => WantedEvents::Joins,
         };
-        let listener = self.port.roster.register_listener(user, &asked.channel, hears)?;
+        let (channel, store) = (&asked.channel, &self.port.store);
+        let listener = self
+            .port
+            .roster
+            .register_listener(user, &self.mailbox, channel, hears)?;
         let saved = asked.recover.then_some((asked.offset, asked.epoch.as_str()));
         let mut subscribed = Subscribed {
             was_recovering: asked.recover,
             ..Subscribed::default()
         };
-        let mut source = Source::Personal;
-        if let Some(following) = self
-            .port
-            .store
-            .follow(user, &asked.channel, saved, opener)
-            .await?
-        {
+        let source;
+        if channel.starts_with(PERSONAL_PREFIX) {
+            source = Source::Personal {
+                _rooms: Box::pin(store.follow_news(user, channel, opener)).await?,
+            };
+            listener.recipient.access.open(0, Access::PLAIN);
+            if hears == WantedEvents::Joins {
+                return Err(Refusal::DENIED);
+            }
+        } else {
+            let following = store.follow(user, channel, saved, opener).await?;
+            listener
+                .recipient
+                .access
+                .open(following.log_index, following.access);
+            if hears == WantedEvents::Joins && !user.may_with(following.access, Right::Presence, channel) {
+                return Err(Refusal::DENIED);
+            }
+            let is_blocking = matches!(
+                following.access,
+                Access::ByToken {
+                    is_blocking: true,
+                    ..
+                }
+            );
+            let blocked = if is_blocking { r#","blocked":true"# } else { "" };
             if asked.recover && !following.is_recovered && asked.flag & REJECT_UNRECOVERED != 0 {
                 return Err(Refusal::UNRECOVERABLE);
             }
@@ -159,7 +194,11 @@ impl Session {
                 // Report the offset where delivery starts, not the topic's end. The SDK saves this offset at once. If
                 // it saved the end, a disconnect would skip the records that are not delivered yet.
                 offset: following.offset,
-                data: format!(r#"{{"start":{},"end":{}}}"#, following.start, following.end).into(),
+                data: format!(
+                    r#"{{"start":{},"end":{}{blocked}}}"#,
+                    following.start, following.end
+                )
+                .into(),
                 ..subscribed
             };
             source = Source::Topic(Cursor::new(following));
@@ -176,17 +215,12 @@ impl Session {
         ))
     }
 
-    pub(super) fn start(&self, state: &mut State, user: &User, mut subscription: Subscription) {
-        subscription.listener.start(user, &self.mailbox);
-        if subscription.present.is_none() {
-            subscription.present = self
-                .port
-                .store
-                .join_presence(user, &subscription.listener.channel);
-        }
+    pub(super) fn start(&self, state: &mut State, user: &User, subscription: Subscription) {
+        subscription.listener.start();
         let channel = subscription.listener.channel.clone();
         self.woken_channels.add(channel.clone());
-        state.subscriptions.insert(channel, subscription);
+        state.subscriptions.insert(channel.clone(), subscription);
+        self.review(state, user, &channel);
     }
 
     pub(super) fn refresh_subscription(
@@ -239,27 +273,34 @@ impl Session {
 
     /// Ends the subscriptions that the user's new rights do not cover.
     pub(super) fn end_denied_subscriptions(&self, state: &mut State, user: &User) {
-        let mut denied = Vec::new();
-        for Subscription {
+        for channel in state.subscriptions.keys().cloned().collect::<Vec<_>>() {
+            self.review(state, user, &channel);
+        }
+    }
+
+    /// Brings a subscription and its presence in line with the user's rights.
+    pub(super) fn review(&self, state: &mut State, user: &User, channel: &str) {
+        let Some(Subscription {
             listener,
             present,
             opener,
             ..
-        } in state.subscriptions.values_mut()
+        }) = state.find(channel)
+        else {
+            return;
+        };
+        let access = match listener.recipient.access.current() {
+            Ok(access) => access,
+            Err(cause) => return self.end_subscription(state, user, channel, cause.into()),
+        };
+        let may = |right| user.may_with(access, right, channel);
+        if !may(Right::Subscribe)
+            || *opener == OpenedBy::Claim && !user.rights.read().claimed.contains(channel)
+            || listener.wanted_events() == WantedEvents::Joins && !may(Right::Presence)
         {
-            let may = |right| user.may(right, &listener.channel);
-            let is_claimed = || user.rights.read().claimed.contains(&*listener.channel);
-            if !may(Right::Subscribe)
-                || *opener == OpenedBy::Claim && !is_claimed()
-                || listener.wanted_events() == WantedEvents::Joins && !may(Right::Presence)
-            {
-                denied.push(listener.channel.clone());
-            } else if present.is_some() != may(Right::Presence) {
-                *present = self.port.store.join_presence(user, &listener.channel);
-            }
-        }
-        for channel in denied {
-            self.end_subscription(state, user, &channel, UnsubscribeReason::Denied);
+            self.end_subscription(state, user, channel, UnsubscribeReason::Denied);
+        } else if present.is_some() != may(Right::Presence) {
+            *present = may(Right::Presence).then(|| self.port.store.join_presence(user, channel));
         }
     }
 

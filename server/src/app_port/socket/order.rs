@@ -83,6 +83,7 @@ impl Scope {
             "typing" => Kind::Typing,
             "read" => Kind::Mark(offset),
             "history" => Kind::History,
+            "participants" => Kind::Presence,
             _ => return None,
         };
         Some(Self::new(kind, &channel))

@@ -26,6 +26,7 @@ const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 o
 const NO_MAJORITY: &str = "This gateway does not reach a majority of the nodes, or they refuse its login.";
 const NO_STATUS: &str =
     "This gateway stores no message, because it gets no status from the nodes' admin ports.";
+const NO_APP_QUEUE: &str = "This gateway is starting, and has not set up its --app-queue yet.";
 const NO_SOCKET: &str = "This gateway has as many sockets as its limit of open files allows.";
 
 /// The times of the failures that no node's status shows.
@@ -47,6 +48,7 @@ impl Store {
             Err(CallError::OldNodes) => Err(OLD_NODES),
             Err(_) => Err(NO_MAJORITY),
             Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
+            Ok(_) if !*self.app_queue.borrow() => Err(NO_APP_QUEUE),
             Ok(_) if self.has_most_sockets() => Err(NO_SOCKET),
             Ok(_) => Ok(()),
         }

@@ -1,19 +1,25 @@
 //! Follows topics, and reads history and lists, for a user.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
 use wiber_client::{ConversationQuery, RecordLine, Subscribe, SubscribeStart};
 use wiber_feeds::Reader;
-use wiber_protocol::calls::{Call, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start};
+use wiber_protocol::{
+    calls::{Call, Caller, Epoch, HistoryPage, ListPage, Opened, Position, Reply, Start},
+    rooms::Access,
+};
 
-use super::{Store, check_right, followed::FollowedTopic};
+use super::{Store, caller};
 use crate::{
     app_figures::Cause,
     app_port::{
         limits::{RefusingRateLimit, WaitingRateLimit},
         refusal::Refusal,
-        rights::{PERSONAL_PREFIX, Right},
+        rights::Right,
         user::User,
         warnings::warn_once,
     },
@@ -33,7 +39,11 @@ pub(crate) enum OpenedBy {
 /// Where a subscription gets its records: a reader that delivers a topic's records after `offset`.
 pub(crate) struct Following {
     pub reader: Reader,
-    pub topic: Arc<FollowedTopic>,
+    /// The user's access after the log entry `log_index`.
+    pub access: Access,
+    pub log_index: u64,
+    /// See [`crate::people::People::news_index`].
+    pub news_index: watch::Receiver<u64>,
     pub epoch: Epoch,
     pub offset: u64,
     /// The topic's first stored offset. All records below it are deleted, including any that the client has already
@@ -46,34 +56,25 @@ pub(crate) struct Following {
 
 impl Store {
     /// Starts reading a channel after the client's `saved` offset and epoch. Without a saved position, starts at the
-    /// channel's end. Returns `None` for the user's personal channel, which is not a topic.
+    /// channel's end.
     pub(crate) async fn follow(
         &self,
         user: &User,
         channel: &str,
         saved: Option<(u64, &str)>,
         opener: OpenedBy,
-    ) -> Result<Option<Following>, Refusal> {
-        match opener {
-            OpenedBy::Client => user.account.try_subscribe(Instant::now())?,
-            // A token with more channels than one burst of reads could otherwise never connect.
-            OpenedBy::Claim => user.account.overdraw_reads(Instant::now()),
-        }
-        check_right(user, Right::Subscribe, channel)?;
-        if channel.starts_with(PERSONAL_PREFIX) {
-            return Ok(None);
-        }
-        let topic = self.followed.add(channel);
+    ) -> Result<Following, Refusal> {
+        charge_subscription(user, opener)?;
+        let caller = caller(user, Right::Subscribe, channel)?;
         let position = saved.map(|(offset, epoch)| Position {
             offset,
             epoch: epoch.to_owned(),
         });
-        let extent = self.open(channel, position).await?;
-        topic.confirm();
+        let extent = self.open(channel, (caller, Right::Subscribe), position).await?;
         let resumed = (saved.map(|(offset, _)| offset)).filter(|offset| {
             extent.can_resume
                 && (*offset == 0 || !self.messages.feeds.was_just_rewound())
-                && (*offset == extent.high_watermark || self.may_recover(user, channel))
+                && (*offset == extent.high_watermark || self.may_recover(user, channel, extent.access))
         });
         let offset = resumed.unwrap_or(extent.high_watermark);
         // Not the high watermark: if that record has expired, the client would wait for it forever.
@@ -82,21 +83,24 @@ impl Store {
             .messages
             .metered(user.connection.clone())
             .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
-        Ok(Some(Following {
+        Ok(Following {
             reader: reader.map_err(|error| self.rejection_refusal(&error))?,
-            topic,
+            access: extent.access,
+            log_index: extent.log_index,
+            news_index: self.people.news_index(),
             is_recovered: resumed.is_some(),
             start: extent.log_start_offset,
             epoch: extent.epoch,
             offset,
             end,
-        }))
+        })
     }
 
     /// Returns whether the user may get records from before the subscription.
-    fn may_recover(&self, user: &User, channel: &str) -> bool {
-        let has_right = user.may(Right::History, channel);
-        if !has_right && !self.recovery_needs_history {
+    fn may_recover(&self, user: &User, channel: &str, access: Access) -> bool {
+        let has_right = user.may_with(access, Right::History, channel);
+        // In a room, such a user recovers nothing from before their joining.
+        if !has_right && !self.recovery_needs_history && matches!(access, Access::ByToken { .. }) {
             warn_once(
                 "recovery",
                 format_args!(
@@ -108,9 +112,16 @@ impl Store {
         has_right || !self.recovery_needs_history
     }
 
-    pub(super) async fn open(&self, topic: &str, saved: Option<Position>) -> Result<Opened, Refusal> {
+    pub(super) async fn open(
+        &self,
+        topic: &str,
+        (caller, right): (Caller, Right),
+        saved: Option<Position>,
+    ) -> Result<Opened, Refusal> {
         let call = Call::Open {
             topic: topic.to_owned(),
+            caller,
+            right,
             saved,
         };
         self.call(call, Instant::now(), &mut 0, Reply::opened).await
@@ -127,12 +138,13 @@ impl Store {
         limit: u64,
     ) -> Result<HistoryPage, Refusal> {
         user.try_consume(RefusingRateLimit::Reads)?;
-        check_right(user, Right::History, channel)?;
+        let caller = caller(user, Right::History, channel)?;
         let (topic, epoch) = (channel.to_owned(), epoch.to_owned());
         self.read_page(
             user,
             Call::History {
                 topic,
+                caller,
                 start,
                 epoch,
                 limit,
@@ -142,7 +154,7 @@ impl Store {
         .await
     }
 
-    /// Lists the user's conversations, without those that the user may not subscribe to.
+    /// Lists the user's conversations and rooms, without those that the user may not subscribe to.
     pub(crate) async fn conversations(
         &self,
         user: &User,
@@ -172,7 +184,7 @@ impl Store {
     }
 
     /// Makes a call that reads the log, and lets the user wait until their rate allows for its cost.
-    async fn read_page<T>(
+    pub(super) async fn read_page<T>(
         &self,
         user: &User,
         call: Call,
@@ -190,6 +202,15 @@ impl Store {
         }
         Ok(page)
     }
+}
+
+pub(super) fn charge_subscription(user: &User, opener: OpenedBy) -> Result<(), Refusal> {
+    match opener {
+        OpenedBy::Client => user.account.try_subscribe(Instant::now())?,
+        // A token with more channels than one burst of reads could otherwise never connect.
+        OpenedBy::Claim => user.account.overdraw_reads(Instant::now()),
+    }
+    Ok(())
 }
 
 pub(crate) fn size_of_body(record: &RecordLine) -> usize {

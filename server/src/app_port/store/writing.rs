@@ -8,9 +8,10 @@ use wiber_protocol::{
     calls::{Allowance, Call, Declined, NewMessage, Position, Reply},
     denial,
     line::check_id,
+    rooms::check_room,
 };
 
-use super::{CALL_TIMEOUT, Store, check_right};
+use super::{CALL_TIMEOUT, Store, caller};
 use crate::{
     app_figures::Cause,
     app_port::{
@@ -44,7 +45,7 @@ impl Store {
         payload: &Payload<'_>,
     ) -> Result<Published, Refusal> {
         user.try_consume(RefusingRateLimit::Messages)?;
-        check_right(user, Right::Publish, channel)?;
+        let is_granted = caller(user, Right::Publish, channel)?.is_granted;
         let (bytes, max_bytes) = (payload.bytes().len(), user.account.limits.size_bytes);
         if bytes > max_bytes as usize {
             return Err(too_large(max_bytes.into()));
@@ -59,7 +60,11 @@ impl Store {
             body: payload.body(user.name(), channel).into(),
             seen,
             is_quiet,
-            user: None,
+            user: Some(Allowance {
+                is_granted,
+                may_create: false,
+                may_search: false,
+            }),
         };
         // The channel is also in the reader's record, and the user's name is also the prefix of a text.
         let bytes =
@@ -87,11 +92,10 @@ impl Store {
         position: Position,
     ) -> Result<u64, Refusal> {
         user.try_consume(RefusingRateLimit::Reads)?;
-        check_right(user, Right::Subscribe, &topic)?;
-        if !is_conversation_of(user.name(), &topic) {
+        let person = caller(user, Right::Subscribe, &topic)?.person;
+        if !is_conversation_of(user.name(), &topic) && check_room(&topic).is_err() {
             return Err(Refusal::DENIED);
         }
-        let person = user.name().to_owned();
         self.call(
             Call::Read {
                 topic,
@@ -147,9 +151,10 @@ impl Store {
     ) -> Result<Option<Published>, Refusal> {
         self.reserve(user, bytes, may_create)?;
         let (may_search, mut cost) = (user.account.spend_cost(0, Instant::now()).is_none(), 0);
-        message.user = Some(Allowance {
+        message.user = message.user.map(|allowance| Allowance {
             may_create,
             may_search,
+            ..allowance
         });
         let result = Box::pin(self.client.send_as_person(message, until, &mut cost)).await;
         user.account.spend_cost(cost, Instant::now());

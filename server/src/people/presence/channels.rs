@@ -72,6 +72,11 @@ impl Channels {
         self.seats.range(key(0)..=key(u64::MAX)).next().is_some()
     }
 
+    pub(super) fn has_named_user(&self, channel: &str, user: &str) -> bool {
+        (self.counts.get_key_value(channel))
+            .is_some_and(|(channel, _)| self.has_user(channel, self.hasher.hash_one(user)))
+    }
+
     pub(super) fn present_in(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
         let channel = Arc::<str>::from(channel);
         let key = |rest| (channel.clone(), rest, rest, rest);

@@ -1,6 +1,9 @@
 //! A topic's offsets and epoch at one moment, against which a call checks a client's position.
 
-use wiber_protocol::calls::{Absence, Declined, Epoch, Origin};
+use wiber_protocol::{
+    calls::{Absence, Caller, Declined, Epoch, Origin},
+    rooms::{Access, Right},
+};
 use wiber_state::{Query, Start, State};
 
 use crate::{read::fetch::FetchError, replica::Replica};
@@ -10,8 +13,12 @@ pub(super) struct Extent<'a> {
     pub epoch: Epoch,
     pub log_start_offset: u64,
     pub high_watermark: u64,
-    /// The offset of the newest record that still exists, or 0.
+    /// The offsets of the oldest and the newest record that still exist, or 0.
+    pub oldest: u64,
     pub newest: u64,
+    pub access: Access,
+    /// The newest applied log entry.
+    pub log_index: u64,
 }
 
 fn now_ms(replica: &Replica) -> i64 {
@@ -19,12 +26,13 @@ fn now_ms(replica: &Replica) -> i64 {
 }
 
 impl<'a> Extent<'a> {
-    pub(super) fn new(replica: &Replica, state: &State, name: &'a str) -> Self {
-        let topic = state.topics.get(name);
+    pub(super) fn new(replica: &Replica, state: &State, name: &'a str, access: Access) -> Self {
+        let (topic, log_index) = (state.topics.get(name), state.next_index().saturating_sub(1));
+        let first = access.floor().saturating_add(1);
         let origin = match topic {
             Some(topic) => Origin::Created(topic.created_index),
             None => Origin::Absent(Absence {
-                log_index: state.next_index().saturating_sub(1),
+                log_index,
                 at_ms: now_ms(replica),
             }),
         };
@@ -32,19 +40,29 @@ impl<'a> Extent<'a> {
         Self {
             topic: name,
             epoch: Epoch { cluster, origin },
-            log_start_offset: topic.map_or(1, |topic| topic.log_start_offset),
+            log_start_offset: topic.map_or(1, |topic| topic.log_start_offset).max(first),
+            oldest: topic.and_then(|topic| topic.next_stored(first)).unwrap_or(0),
             high_watermark: topic.map_or(0, |topic| topic.high_watermark),
             newest: topic
                 .and_then(|topic| topic.previous_stored(u64::MAX))
+                .filter(|newest| *newest >= first)
                 .unwrap_or(0),
+            access,
+            log_index,
         }
     }
 
-    /// Fails for a topic that is closed to users.
-    pub(super) fn for_user(replica: &Replica, name: &'a str) -> Result<Self, Declined> {
+    /// Describes the part of a topic that a user may see. Fails if the user lacks `right`, or the topic is a queue.
+    pub(super) fn for_user(
+        replica: &Replica,
+        name: &'a str,
+        caller: &Caller,
+        right: Right,
+    ) -> Result<Self, Declined> {
         let state = replica.state.read();
-        (!state.is_queue(name))
-            .then(|| Self::new(replica, &state, name))
+        let access = state.rooms.access(name, &caller.person);
+        (!state.is_queue(name) && access.permits(right, caller.is_granted))
+            .then(|| Self::new(replica, &state, name, access))
             .ok_or(Declined::Denied)
     }
 

@@ -4,13 +4,14 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use wiber_protocol::{
     calls::{
-        Declined, HistoryPage, ListPage, Listable, MAX_UNREAD_TOTAL, Opened, PAGE_BYTES, PAGE_MESSAGES,
-        Position, Start, StoredMessage,
+        Caller, Declined, HistoryPage, ListPage, Listable, MAX_UNREAD_TOTAL, Opened, PAGE_BYTES,
+        PAGE_MESSAGES, Position, Start, StoredMessage,
     },
-    chat_op::{HEADER_QUIET, PARTICIPANTS_FORMAT},
-    conversation::{HEADER_SENDER, MAX_CONVERSATIONS, side_of},
+    chat_op::{HEADER_DELETED, HEADER_QUIET, PARTICIPANTS_FORMAT},
+    conversation::{HEADER_SENDER, MAX_CONVERSATIONS},
     job_op::HEADER_CONTENT_TYPE,
     line::ConversationQuery,
+    rooms::Right,
 };
 use wiber_state::{
     Committed, Start as First,
@@ -21,7 +22,7 @@ use super::{CallError, Calls, extent::Extent};
 use crate::{
     replica::Replica,
     session::conversations::{
-        summaries::{cost_of, counts, summaries},
+        summaries::{cost_of, rows_of, unread_of},
         walk::Walk,
     },
 };
@@ -30,16 +31,26 @@ use crate::{
 const PUBLICATION_BYTES: usize = 128;
 
 impl Calls {
-    async fn current_extent<'a>(&self, topic: &'a str) -> Result<(Arc<Replica>, Extent<'a>), CallError> {
+    pub(super) async fn current_extent<'a>(
+        &self,
+        topic: &'a str,
+        caller: &Caller,
+        right: Right,
+    ) -> Result<(Arc<Replica>, Extent<'a>), CallError> {
         self.session.rights.check_read(topic)?;
         let replica = self.session.strong_replica().await?;
         self.session.check_keys(topic, None)?;
-        let extent = Extent::for_user(&replica, topic)?;
+        let extent = Extent::for_user(&replica, topic, caller, right)?;
         Ok((replica, extent))
     }
 
-    pub(super) async fn open(&self, topic: &str, saved: Option<Position>) -> Result<Opened, CallError> {
-        let (replica, extent) = self.current_extent(topic).await?;
+    pub(super) async fn open(
+        &self,
+        topic: &str,
+        (caller, right): (&Caller, Right),
+        saved: Option<Position>,
+    ) -> Result<Opened, CallError> {
+        let (replica, extent) = self.current_extent(topic, caller, right).await?;
         let stored = extent.log_start_offset.saturating_sub(1)..=extent.high_watermark;
         let can_resume = match saved.filter(|saved| stored.contains(&saved.offset)) {
             // At offset 0 the client has no records, so any epoch will do.
@@ -47,6 +58,8 @@ impl Calls {
             None => false,
         };
         Ok(Opened {
+            access: extent.access,
+            log_index: extent.log_index,
             epoch: extent.epoch,
             log_start_offset: extent.log_start_offset,
             high_watermark: extent.high_watermark,
@@ -57,12 +70,17 @@ impl Calls {
 
     pub(super) async fn history(
         &self,
-        topic: &str,
+        (topic, caller): (&str, &Caller),
         (start, epoch): (Start, &str),
         limit: u64,
         cost: &mut u64,
     ) -> Result<HistoryPage, CallError> {
-        let (replica, extent) = self.current_extent(topic).await?;
+        let (replica, extent) = self.current_extent(topic, caller, Right::History).await?;
+        let floor = if mutant::is_broken(Mutant::HistoryIgnoresJoining) {
+            0
+        } else {
+            extent.access.floor()
+        };
         let has_start = match start {
             Start::After(offset) if offset > extent.high_watermark => false,
             Start::After(1..) | Start::Before(1..) if !epoch.is_empty() => match extent.epoch.created_index()
@@ -79,21 +97,21 @@ impl Calls {
         let (mut messages, mut bytes) = (Vec::new(), 0);
         let mut add = |stored: Committed| {
             bytes += published_bytes(&stored);
-            if bytes > PAGE_BYTES && !messages.is_empty() {
+            if stored.offset <= floor || bytes > PAGE_BYTES && !messages.is_empty() {
                 return ControlFlow::Break(());
             }
             *cost += cost_of(&stored);
             messages.push(for_users(stored));
             ControlFlow::Continue(())
         };
-        let mut query = extent.query(First::AtLeast(1), limit.min(PAGE_MESSAGES));
+        let mut query = extent.query(First::AtLeast(floor + 1), limit.min(PAGE_MESSAGES));
         match start {
-            Start::After(offset) => query.start = First::At(offset + 1),
+            Start::After(offset) if offset >= floor => query.start = First::At(offset + 1),
             Start::Before(offset) if mutant::is_broken(Mutant::OlderPageOverlaps) => {
                 query.end = query.end.min(offset + 1);
             }
             Start::Before(offset) => query.end = offset.clamp(1, query.end),
-            Start::Oldest | Start::Newest => {}
+            Start::Oldest | Start::Newest | Start::After(_) => {}
         }
         let may_have_more = match start {
             _ if limit == 0 || extent.high_watermark == 0 => extent.newest > 0,
@@ -104,9 +122,7 @@ impl Calls {
             Start::Newest | Start::Before(_) => {
                 replica.visit_backwards(query, &mut add).await?;
                 messages.reverse();
-                messages
-                    .first()
-                    .is_some_and(|first| first.offset > extent.log_start_offset)
+                messages.first().is_some_and(|first| first.offset > extent.oldest)
             }
         };
         Ok(HistoryPage {
@@ -128,18 +144,11 @@ impl Calls {
         let _turn = self.turn_to_read(&self.page_turns).await?;
         let mut query = ConversationQuery::new(person);
         (query.after, query.limit) = (after, limit);
-        let walk = |only_unread| {
-            Walk::new(
-                &self.session,
-                &replica,
-                &query.person,
-                Some(listable),
-                only_unread,
-            )
-        };
-        let (mut listed, mut unread) = (walk(false), walk(true));
+        let mut listed = Walk::new(&self.session, &replica, &query.person, Some(listable));
+        listed.add_rooms().await;
+        let mut unread = listed.only_unread();
         let (topics, next_after) = listed.page(&query).await;
-        let rows = summaries(&replica, &topics, cost).await?;
+        let rows = rows_of(&replica, &query.person, &topics, cost).await?;
         // Until the markers have moved into rows, each must be read from the log. So only the newest conversations count.
         let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT && !replica.has_old_markers();
         let mut unread_total = 0;
@@ -147,11 +156,7 @@ impl Calls {
             let Some((_, topic)) = unread.next().await.filter(|_| unread_total < MAX_UNREAD_TOTAL) else {
                 break;
             };
-            if let (Some((row, _)), Some(side)) =
-                (counts(&replica, &topic).await?, side_of(&topic, &query.person))
-            {
-                unread_total += row.unread[side];
-            }
+            unread_total += unread_of(&replica, &query.person, &topic).await?;
             *cost += 2 * u64::from(!has_rows);
         }
         *cost += listed.cost() + unread.cost();
@@ -184,7 +189,8 @@ fn for_users(
     }: Committed,
 ) -> StoredMessage {
     (record.headers).retain(|(name, _)| {
-        name == HEADER_SENDER || name == HEADER_QUIET || name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE)
+        [HEADER_SENDER, HEADER_QUIET, HEADER_DELETED].contains(&name.as_str())
+            || name.eq_ignore_ascii_case(HEADER_CONTENT_TYPE)
     });
     StoredMessage {
         offset,

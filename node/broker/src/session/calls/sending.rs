@@ -4,7 +4,10 @@
 //! at which the person has sent. The node searches them in its own log, without asking whether it is current. The
 //! record says how far the node got, and `apply` refuses it unless the dedup window covers the rest.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{
+    ops::{ControlFlow, Range},
+    time::Duration,
+};
 
 use tokio::time::timeout;
 use wiber_protocol::{
@@ -13,14 +16,19 @@ use wiber_protocol::{
     conversation::{HEADER_SENDER, Mark, side_of},
     jobs::Whereabouts,
     line::{self, PublishCommand, PublishOptions},
+    rooms::{Access, Right},
     rpc::PublishOutcome,
 };
 use wiber_state::{
-    Committed, Start,
+    Committed, Start, State,
     mutant::{self, Mutant},
 };
 
-use super::{CallError, Calls, Served, extent::Extent};
+use super::{
+    CallError, Calls, Served,
+    deleting::{deleted_offset, notice_id},
+    extent::Extent,
+};
 use crate::{
     replica::{Replica, leader::Leader},
     session::{
@@ -44,6 +52,8 @@ enum Checked {
     New(Option<Seen>),
     /// The log has this record with the message's id.
     Known(Box<Committed>),
+    /// The message was stored at this offset, and has been deleted.
+    Deleted(u64),
 }
 
 impl Calls {
@@ -68,14 +78,19 @@ impl Calls {
             };
             let mut message = writer.check_message(command).await?;
             message.set_body(new.body.clone());
-            let is_current = attempt > 0 || replica.log_format.current() < PARTICIPANTS_FORMAT;
+            // `apply` does not check the sender of a message that moves no marker.
+            let is_current = attempt > 0 || !is_reader || replica.log_format.current() < PARTICIPANTS_FORMAT;
             if is_current {
                 session.strong_replica().await?;
             }
             let has_rows = replica.log_format.current() >= PARTICIPANTS_FORMAT;
             let seen = match self.check(&replica, new, has_rows, cost).await {
                 Ok(Checked::New(seen)) => seen,
-                Ok(Checked::Known(first)) => return Ok(repeated(new, &headers, &first)),
+                Ok(Checked::Known(first)) => {
+                    let is_same = first.record.body == new.body && first.record.headers == headers;
+                    return Ok(repeated(&new.id, is_same.then_some(first.offset)));
+                }
+                Ok(Checked::Deleted(offset)) => return Ok(repeated(&new.id, Some(offset))),
                 Err(CallError::Declined(cause)) if !is_current && may_be_outdated(&replica, cause) => {
                     continue;
                 }
@@ -122,13 +137,25 @@ impl Calls {
         if new.is_quiet && !has_rows {
             return Err(Declined::NeedsFormat.into());
         }
-        if let Some(allowance) = new.user {
+        {
             let state = replica.state.read();
-            if state.is_queue(&new.topic) {
+            let is_granted = new.user.is_none_or(|allowance| allowance.is_granted);
+            if !state
+                .rooms
+                .access(&new.topic, &new.person)
+                .permits(Right::Publish, is_granted)
+                || new.user.is_some() && state.is_queue(&new.topic)
+            {
                 return Err(Declined::Denied.into());
             }
-            if !allowance.may_create && state.topics.existing(&new.topic).is_none() {
-                return Err(Declined::NeedsTopic.into());
+            match new.user {
+                Some(allowance) if !allowance.may_create && state.topics.existing(&new.topic).is_none() => {
+                    return Err(Declined::NeedsTopic.into());
+                }
+                None if side_of(&new.topic, &new.person).is_none() && !state.rooms.is_room(&new.topic) => {
+                    return Err(Declined::NotARoom.into());
+                }
+                _ => {}
             }
         }
         match &new.seen {
@@ -146,16 +173,22 @@ impl Calls {
         has_rows: bool,
         cost: &mut u64,
     ) -> Result<Checked, CallError> {
-        let (extent, mut sent, searched_ms, remembered) = {
-            let (state, side) = (replica.state.read(), side_of(&new.topic, &new.person));
-            let sent = state
+        let count = |state: &State, offsets: &Range<u64>| {
+            state
                 .topics
                 .get(&new.topic)
-                .map_or(0..0, |topic| topic.offsets_sent_by(side));
+                .map_or(0, |topic| topic.count(offsets.clone()))
+        };
+        let (extent, sent, stored, searched_ms, remembered) = {
+            let state = replica.state.read();
+            let mut sent = state.offsets_sent_by(&new.topic, &new.person);
+            sent.start = sent.start.max(position.offset.saturating_add(1));
             let remembered = state.message_status(&new.topic.as_str().into(), &new.id);
+            let extent = Extent::new(replica, &state, &new.topic, Access::PLAIN);
             (
-                Extent::new(replica, &state, &new.topic),
-                sent,
+                extent,
+                sent.clone(),
+                count(&state, &sent),
                 state.clock_ms,
                 remembered,
             )
@@ -172,7 +205,6 @@ impl Calls {
             searched: extent.high_watermark,
             searched_ms,
         };
-        sent.start = sent.start.max(position.offset + 1);
         if has_rows && matches!(remembered, Some(Whereabouts::Stored { .. })) {
             // `apply` answers from the dedup window, even if the first copy is deleted. Before log format 7, it would
             // store the message again if the id left the window meanwhile.
@@ -186,11 +218,22 @@ impl Calls {
                 Start::At(sent.start.max(extent.log_start_offset)),
                 MAX_SEARCH_COST + 1,
             );
-            query.end = sent.end;
+            // If the first copy is deleted, its notice can lie anywhere after it.
+            let has_gap = stored < sent.end.saturating_sub(sent.start.max(extent.log_start_offset));
+            let notice = (has_gap && has_rows && !mutant::is_broken(Mutant::RepeatRevivesDeleted))
+                .then(|| notice_id(&new.id));
+            if notice.is_none() {
+                query.end = sent.end;
+            }
             let (mut found, max_cost) = (None, *cost + MAX_SEARCH_COST);
             let mut visit = |stored: Committed| {
                 *cost += cost_of(&stored);
-                found = (stored.record.id == new.id).then(|| Box::new(stored));
+                found = match deleted_offset(&stored.record) {
+                    Some(offset) => {
+                        (notice.as_ref() == Some(&stored.record.id)).then_some(Checked::Deleted(offset))
+                    }
+                    None => (stored.record.id == new.id).then(|| Checked::Known(Box::new(stored))),
+                };
                 if found.is_some() || *cost > max_cost {
                     ControlFlow::Break(())
                 } else {
@@ -201,10 +244,15 @@ impl Calls {
                 replica.visit_forwards(query, &mut visit).await?;
             }
             if let Some(first) = found {
-                return Ok(Checked::Known(first));
+                return Ok(first);
             }
-            if *cost > max_cost || replica.state.read().may_have_deleted_messages(&new.topic, sent) {
+            let state = replica.state.read();
+            if *cost > max_cost || state.may_have_deleted_messages(&new.topic, sent.clone()) {
                 return Err(Declined::CannotTell.into());
+            }
+            // The first copy may have been deleted during the search, with a notice beyond its end.
+            if count(&state, &sent) != stored {
+                return Err(Declined::Overloaded.into());
             }
         }
         Ok(Checked::New(Some(seen)))
@@ -238,13 +286,17 @@ fn may_be_outdated(replica: &Replica, cause: Declined) -> bool {
     match cause {
         // Every first message comes this way. A deposed leader can at worst make its sender pay for a new conversation.
         Declined::NeedsTopic => !matches!(replica.leader(), Leader::Own { .. }),
-        cause => matches!(cause, Declined::Denied | Declined::LostPosition),
+        cause => matches!(
+            cause,
+            Declined::Denied | Declined::LostPosition | Declined::NotARoom
+        ),
     }
 }
 
-fn repeated(new: &NewMessage, headers: &[(String, String)], first: &Committed) -> Served {
-    let (id, offset, mut text) = (&*new.id, Some(first.offset), Vec::new());
-    if first.record.body == new.body && first.record.headers == headers {
+/// Answers a message whose id is known. `offset` is `None` if that id belongs to another message.
+fn repeated(id: &str, offset: Option<u64>) -> Served {
+    let mut text = Vec::new();
+    if offset.is_some() {
         line::Reply::Duplicate { id, offset }.write(&mut text);
     } else {
         line::Reply::IdConflict { id }.write(&mut text);

@@ -25,7 +25,7 @@ use crate::{
 /// client is told to try again.
 pub(super) const MAX_WRITE_ATTEMPTS: usize = 16;
 
-/// Why a read marker or the removal of a user was not stored.
+/// Why a change that concerns people was not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum NotStored {
     #[error(transparent)]
@@ -33,6 +33,8 @@ pub enum NotStored {
     /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
+    #[error("the person is not in the conversation or room")]
+    NoParticipant,
     /// The outcome is unknown: the change might have been stored. It is safe to try again.
     #[error("the change was not committed in time")]
     Unconfirmed,
@@ -135,21 +137,24 @@ impl Session {
         (outcomes.into_iter()).try_fold(true, |all, outcome| Ok(topic.is_stored(outcome)? && all))
     }
 
-    pub(super) async fn commit_change(
+    pub(crate) async fn commit_change(
         &self,
         replica: &Replica,
         records: Vec<Record>,
     ) -> Result<Vec<PublishOutcome>, NotStored> {
-        match self.commit(records, Route::Known).await {
-            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => {
-                self.memory.own_writes.expect_change(replica);
-                Ok(outcomes)
-            }
-            PublishResult::NoRoom => Err(NotStored::Refused(
-                "the leader's disk is full, or those of its followers: free some space".to_owned(),
-            )),
-            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(AccessError::NotLeader.into()),
-            PublishResult::Unknown => Err(NotStored::Unconfirmed),
-        }
+        let outcomes = outcomes_of(self.commit(records, Route::Known).await)?;
+        self.memory.own_writes.expect_change(replica);
+        Ok(outcomes)
+    }
+}
+
+pub(crate) fn outcomes_of(result: PublishResult) -> Result<Vec<PublishOutcome>, NotStored> {
+    match result {
+        PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
+        PublishResult::NoRoom => Err(NotStored::Refused(
+            "the leader's disk is full, or those of its followers: free some space".to_owned(),
+        )),
+        PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(AccessError::NotLeader.into()),
+        PublishResult::Unknown => Err(NotStored::Unconfirmed),
     }
 }

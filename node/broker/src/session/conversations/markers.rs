@@ -1,8 +1,9 @@
-//! Moves read markers, which say how far a person has read in a conversation.
+//! Moves read markers, which say how far a person has read in a conversation or a room.
 
 use wiber_protocol::{
     chat_op::{ChatOp, ChatOutcome, PARTICIPANTS_FORMAT},
     conversation::{Mark, side_of},
+    rooms::Right,
     rpc::PublishOutcome,
 };
 
@@ -33,6 +34,21 @@ impl Session {
             self.check_reader(&mark.topic)?;
         }
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
+        let is_outsider = |mark: &Mark| {
+            side_of(&mark.topic, &mark.person).is_none()
+                && !replica
+                    .state
+                    .read()
+                    .rooms
+                    .access(&mark.topic, &mark.person)
+                    .permits(Right::Subscribe, false)
+        };
+        if marks.iter().any(is_outsider) {
+            self.strong_replica().await?;
+            if marks.iter().any(is_outsider) {
+                return Err(NotStored::NoParticipant);
+            }
+        }
         // A commit is decided by the newest state. Any other answer needs a node that is known to be current.
         let has_rows = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
         if has_rows() && unmoved_markers(&replica, marks).is_none() {
@@ -83,6 +99,7 @@ impl Session {
         for ((at, _), outcome) in order.iter().zip(&outcomes[adoptions..]) {
             offsets[*at] = match outcome {
                 PublishOutcome::Chat(ChatOutcome::Read(offset)) => *offset,
+                PublishOutcome::Chat(ChatOutcome::Denied) => return Err(NotStored::NoParticipant),
                 // The topic has been replaced.
                 PublishOutcome::Chat(_) => return Err(FetchError::OutOfRange { start: 1, end: 0 }.into()),
                 _ => return Err(NotStored::Unconfirmed),
@@ -96,6 +113,10 @@ impl Session {
 fn unmoved_markers(replica: &Replica, marks: &[Mark]) -> Option<Vec<u64>> {
     let state = replica.state.read();
     let unmoved = marks.iter().map(|mark| {
+        if state.rooms.is_room(&mark.topic) {
+            let read = state.rooms.participation(&mark.topic, &mark.person)?.read;
+            return (read >= mark.offset.min(state.topics.high_watermark(&mark.topic))).then_some(read);
+        }
         let (Some(topic), Some(side)) = (
             state.topics.existing(&mark.topic),
             side_of(&mark.topic, &mark.person),

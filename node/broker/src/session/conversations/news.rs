@@ -1,18 +1,27 @@
 //! Reports changes of all conversations, and removals of users, to a gateway. The reports cover all users, so a gateway
 //! needs only one connection for them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::timeout;
 use wiber_protocol::{
     calls::Changes,
     conversation::MAX_AT_ONCE,
     people::{NewsPage, NewsPosition, REMOVALS_TOPIC},
+    rooms::RoomChange,
 };
 use wiber_state::mutant::{self, Mutant};
 
-use super::{removals, summaries::summaries};
+use super::{
+    removals,
+    summaries::{counts, last_lines},
+};
 use crate::{
+    platform::pauses::yield_if_slice_used,
     read::fetch::FetchError,
     replica::Replica,
     session::{AccessError, ReadError, Session},
@@ -46,24 +55,15 @@ impl Session {
         {
             let state = replica.state.read();
             changes.news.retain(|(news, _)| !state.is_queue(&news.channel));
+            changes.has_rooms = state.rooms.row_count() > 0;
             changes.queues.retain(|topic| state.is_queue(topic));
             // Before log format 3, `apply` does not report new queues.
             if changes.lost || after.is_none() || replica.log_format.current() < 3 {
                 changes.queues = state.queue_names();
             }
         }
-        let names: BTreeSet<_> = changes.news.iter().map(|(news, _)| &*news.channel).collect();
-        let topics: Vec<_> = names.into_iter().filter(|_| with_rows).map(Into::into).collect();
-        if let Ok(rows) = summaries(&replica, &topics, &mut 0).await {
-            changes.rows = rows;
-            return Ok(changes);
-        }
-        // Load each row separately, so that an unreadable message removes only its own row from the news.
-        for topic in topics.chunks(1) {
-            match Box::pin(summaries(&replica, topic, &mut 0)).await {
-                Ok(row) => changes.rows.extend(row),
-                Err(error) => tracing::warn!("the news of {} have no row of the list: {error}", topic[0]),
-            }
+        if with_rows {
+            Box::pin(add_rows(&replica, &mut changes)).await?;
         }
         Ok(changes)
     }
@@ -85,13 +85,75 @@ impl Session {
         let replica = self.confirmed_replica().await?;
         let mut changes = replica.watermarks.conversations.changed.subscribe();
         let found = page(&replica, after).await?;
-        let is_empty =
-            found.news.is_empty() && found.removals.is_empty() && found.queues.is_empty() && !found.lost;
+        let is_empty = found.news.is_empty()
+            && found.events.is_empty()
+            && found.removals.is_empty()
+            && found.queues.is_empty()
+            && !found.lost;
         if is_empty && timeout(MAX_NEWS_WAIT, changes.changed()).await.is_ok() {
             return Ok(page(&replica, after).await?);
         }
         Ok(found)
     }
+}
+
+/// Describes the conversations and the rooms that have changed.
+async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchError> {
+    let names: BTreeSet<Arc<str>> = changes
+        .news
+        .iter()
+        .map(|(news, _)| news.channel.as_str().into())
+        .collect();
+    let blocks = changes
+        .events
+        .iter()
+        .filter(|event| matches!(event.change, RoomChange::Block { .. }));
+    let names: BTreeSet<_> = names
+        .into_iter()
+        .chain(blocks.map(|event| event.topic.clone()))
+        .collect();
+    let mut wanted = Vec::new();
+    for name in &names {
+        match counts(replica, name).await {
+            Ok(found) => wanted.extend(found.map(|(row, last)| {
+                changes.rows.push(row);
+                (&**name, last.unwrap_or(0))
+            })),
+            Err(error) => tracing::warn!("the news of {name} have no row of the list: {error}"),
+        }
+        yield_if_slice_used().await;
+    }
+    // A room may have later messages than its last event here. They must stay hidden, because the gateway has yet to
+    // learn who was removed before them.
+    let newest: BTreeMap<_, _> = changes.events.iter().map(|event| (&event.topic, event)).collect();
+    for (name, event) in newest {
+        yield_if_slice_used().await;
+        let state = replica.await_complete_state().await?;
+        let is_same = state
+            .topics
+            .get(name)
+            .is_some_and(|topic| topic.created_index <= event.log_index);
+        if let Some((room, last)) = state.room_summary(name, 0, event.end).filter(|_| is_same) {
+            changes.rooms.push(room);
+            wanted.push((&**name, last.unwrap_or(0)));
+        }
+    }
+    let mut lines = match last_lines(replica, &wanted, &mut 0).await {
+        Ok(lines) => lines.into_iter().map(Some).collect(),
+        // Load each line separately, so that an unreadable message removes only its own row from the news.
+        Err(_) => Vec::new(),
+    };
+    for one in wanted[lines.len()..].chunks(1) {
+        let loaded = Box::pin(last_lines(replica, one, &mut 0)).await;
+        let loaded = loaded
+            .inspect_err(|error| tracing::warn!("the news of {} have no row of the list: {error}", one[0].0));
+        lines.push(loaded.ok().and_then(|mut line| line.pop()));
+    }
+    let mut lines = lines.into_iter();
+    let mut fill = |last: &mut _| lines.next().flatten().map(|line| *last = line).is_some();
+    changes.rows.retain_mut(|row| fill(&mut row.last));
+    changes.rooms.retain_mut(|room| fill(&mut room.last));
+    Ok(())
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<Changes, FetchError> {

@@ -1,7 +1,8 @@
 //! Converts the `PublishOutcome` of a refused message or change into a `JetStream` error.
 
 use wiber_protocol::{
-    revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal, work_op::WorkOutcome,
+    chat_op::ChatOutcome, revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal,
+    work_op::WorkOutcome,
 };
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
@@ -21,6 +22,9 @@ impl Session {
             PublishOutcome::TopicBusy => ApiError::OUTDATED,
             PublishOutcome::OffsetMismatch { end: last } | PublishOutcome::KeyMismatch { offset: last } => {
                 ApiError::new(400, 10071, format!("wrong last sequence: {last}"))
+            }
+            PublishOutcome::Chat(ChatOutcome::Refused(refusal)) => {
+                ApiError::new(400, 10052, refusal.to_string())
             }
             PublishOutcome::DeleteDenied => {
                 static_error(500, 10110, "the stream's topic has the setting deny_delete")

@@ -10,14 +10,17 @@ use super::{
 };
 use crate::line::{
     Consistency,
-    conversation::{ConversationPage, DEFAULT_CONVERSATIONS, MAX_AT_ONCE, Mark, check_person, side_of},
+    conversation::{
+        ConversationPage, DEFAULT_CONVERSATIONS, MAX_AT_ONCE, Mark, check_person, people_of, side_of,
+    },
     error::LineError,
     headers::push_encoded,
     push_fmt,
 };
+use crate::topic_op::CONVERSATION_PREFIX;
 
 const USAGE_CONVERSATIONS: LineError = LineError::Usage(
-    "CONVERSATIONS <person> [--topic <topic> | --after <next_after>] [--limit <n>] [--local] [--watch]",
+    "CONVERSATIONS <person> [--topic <topic> | --after <next_after>] [--limit <n>] [--rooms] [--local] [--watch]",
 );
 const USAGE_MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>, with up to 256 such triples");
 const BAD_BEFORE_OPTION: LineError =
@@ -35,6 +38,8 @@ pub struct ConversationQuery {
     pub after: Option<String>,
     pub limit: u64,
     pub consistency: Consistency,
+    /// Whether the list has the person's rooms, too.
+    pub rooms: bool,
 }
 
 impl ConversationQuery {
@@ -46,6 +51,7 @@ impl ConversationQuery {
             after: None,
             limit: DEFAULT_CONVERSATIONS,
             consistency: Consistency::Strong,
+            rooms: false,
         }
     }
 
@@ -63,15 +69,24 @@ impl ConversationQuery {
             self.limit > 0 && (self.topic.is_none() || self.after.is_none()),
             USAGE_CONVERSATIONS,
         )?;
-        self.topic
-            .iter()
-            .try_for_each(|topic| check_participant(topic, &self.person))
+        self.topic.iter().try_for_each(|topic| {
+            check_participant(topic, &self.person)?;
+            ensure(
+                self.rooms || people_of(topic).is_some(),
+                LineError::NOT_A_PARTICIPANT,
+            )
+        })
     }
 }
 
-fn check_participant(topic: &str, person: &str) -> Result<(), LineError> {
+/// Checks that `topic` is a conversation of `person`, or might be one of their rooms.
+pub fn check_participant(topic: &str, person: &str) -> Result<(), LineError> {
     check_topic(topic)?;
-    ensure(side_of(topic, person).is_some(), LineError::NOT_A_PARTICIPANT)
+    let may_be_room = || !topic.starts_with(CONVERSATION_PREFIX) && check_person(person).is_ok();
+    ensure(
+        side_of(topic, person).is_some() || may_be_room(),
+        LineError::NOT_A_PARTICIPANT,
+    )
 }
 
 /// A command about conversations.
@@ -104,6 +119,7 @@ impl ConversationCommand {
             match option {
                 "" => break,
                 "--local" => query.consistency = Consistency::Local,
+                "--rooms" => query.rooms = true,
                 "--watch" => watches = true,
                 "--limit" => rest = take_number(rest, &mut limit, USAGE_CONVERSATIONS)?,
                 "--topic" | "--after" => {
@@ -160,6 +176,9 @@ impl ConversationCommand {
                     if let Some(value) = value {
                         push_option(out, name, value);
                     }
+                }
+                if query.rooms {
+                    out.extend_from_slice(b" --rooms");
                 }
                 if query.consistency == Consistency::Local {
                     out.extend_from_slice(b" --local");

@@ -30,6 +30,11 @@ pub enum NewsKind {
     Read,
     /// The conversation was deleted or purged.
     Deleted,
+    /// A person has joined a room, or has other rights in it. This kind and the following ones reach only the users' port.
+    Joined,
+    Left,
+    Blocked,
+    Unblocked,
 }
 
 /// A change of a conversation, without the text of any message.
@@ -184,7 +189,7 @@ impl PeopleReply {
     }
 }
 
-pub(super) fn push_json(out: &mut Vec<u8>, start: &str, document: &impl Serialize) {
+pub(crate) fn push_json(out: &mut Vec<u8>, start: &str, document: &impl Serialize) {
     let json = serde_json::to_string(document).expect("JSON can represent every reply");
     push_fmt(out, format_args!("{start} {json}\n"));
 }

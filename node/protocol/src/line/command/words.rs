@@ -25,7 +25,7 @@ const BAD_TIME: LineError = LineError::Usage("a time is Unix seconds, such as 17
 const MESSAGE_TOO_LONG: LineError = LineError::Usage("a message has at most 8388608 bytes");
 
 /// Splits `text` after its first word. If `text` has no word, both parts are empty.
-pub(super) fn next_word(text: &str) -> (&str, &str) {
+pub(crate) fn next_word(text: &str) -> (&str, &str) {
     let text = text.trim_start();
     let end = match text.bytes().position(|byte| !byte.is_ascii_graphic()) {
         None => text.len(),
@@ -39,7 +39,7 @@ pub(super) fn next_word(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-pub(super) fn expect_no_more_words(rest: &str, usage: LineError) -> Result<(), LineError> {
+pub(crate) fn expect_no_more_words(rest: &str, usage: LineError) -> Result<(), LineError> {
     if rest.trim().is_empty() {
         Ok(())
     } else {
@@ -48,7 +48,7 @@ pub(super) fn expect_no_more_words(rest: &str, usage: LineError) -> Result<(), L
 }
 
 /// Returns the first word of `rest` and the text after it, or the error `usage` if `rest` has no word.
-pub(super) fn take_word(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
+pub(crate) fn take_word(rest: &str, usage: LineError) -> Result<(&str, &str), LineError> {
     match next_word(rest) {
         ("", _) => Err(usage),
         found => Ok(found),
@@ -127,12 +127,12 @@ pub(super) fn take_key<'a>(
 }
 
 /// Decodes a percent-encoded key or description.
-pub(super) fn percent_decode(word: &str) -> Result<String, LineError> {
+pub(crate) fn percent_decode(word: &str) -> Result<String, LineError> {
     decode(word).ok_or(BAD_ENCODING)
 }
 
 /// Parses a whole number from 0 up. A number above `u64::MAX` becomes `u64::MAX`.
-pub(super) fn parse_number(word: &str) -> Result<u64, LineError> {
+pub(crate) fn parse_number(word: &str) -> Result<u64, LineError> {
     let digits = word.strip_prefix('+').unwrap_or(word);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(LineError::NotAnInt);
@@ -188,7 +188,7 @@ fn is_word(text: &str, max_bytes: usize) -> bool {
         && !text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-pub(super) fn ensure(is_right: bool, error: LineError) -> Result<(), LineError> {
+pub(crate) fn ensure(is_right: bool, error: LineError) -> Result<(), LineError> {
     if is_right { Ok(()) } else { Err(error) }
 }
 

@@ -234,6 +234,7 @@ impl Action<'_> {
             Ok(self.send_direct(new).await)
         } else {
             let user = Some(Allowance {
+                is_granted: true,
                 may_create: true,
                 may_search,
             });
@@ -328,6 +329,10 @@ impl Action<'_> {
         ]);
         let limit = dice.between(1, 20);
         let call = Call::History {
+            caller: wiber_protocol::calls::Caller {
+                person: self.person.to_owned(),
+                is_granted: true,
+            },
             topic: topic.to_owned(),
             start,
             epoch,
@@ -378,13 +383,9 @@ impl Action<'_> {
         self.note(&("unread", result.as_ref().map(|page| page.unread_total)))
             .await;
         result.map_or_else(tolerate, |page| {
-            let rows: Vec<_> = page
-                .rows
-                .iter()
-                .filter_map(|row| row.for_person(self.person))
-                .collect();
+            let rows = &page.rows;
             self.check(Count::ChatListed, |chat| {
-                chat.check_list(self.floor, self.person, &rows, page.next_after.is_some())?;
+                chat.check_list(self.floor, self.person, rows, page.next_after.is_some())?;
                 chat.check_unread_total(self.floor, self.person, page.unread_total)
             })
         })

@@ -58,6 +58,10 @@ impl Watched {
 
     async fn load_as_user(&self, before: u64, limit: u64) -> Option<OlderPage> {
         let call = Call::History {
+            caller: wiber_protocol::calls::Caller {
+                person: "reader".to_owned(),
+                is_granted: true,
+            },
             topic: TOPIC.to_owned(),
             start: Start::Before(before),
             epoch: String::new(),

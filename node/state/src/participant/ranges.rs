@@ -8,7 +8,7 @@ use wiber_protocol::{codec::Compact, wire};
 /// count that covers only a part of that range can be too low.
 const MAX_RANGES: usize = 256;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stretch {
     first: u64,
     end: u64,
@@ -17,8 +17,8 @@ struct Stretch {
 }
 
 /// Sorted ranges that do not overlap.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Ranges {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ranges {
     list: Vec<Stretch>,
 }
 
@@ -28,12 +28,12 @@ wire! { Compact:
 }
 
 impl Ranges {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
 
     /// Adds an offset that is above all others.
-    pub(super) fn push(&mut self, offset: u64) {
+    pub(crate) fn push(&mut self, offset: u64) {
         match self.list.last_mut().filter(|last| last.end == offset) {
             Some(last) => last.end += 1,
             None => self.list.push(Stretch {
@@ -50,7 +50,7 @@ impl Ranges {
     }
 
     /// Forgets the ranges that lie wholly below `offset`.
-    pub(super) fn forget_below(&mut self, offset: u64) {
+    pub(crate) fn forget_below(&mut self, offset: u64) {
         self.list.retain(|range| range.end > offset);
         if self.list.is_empty() {
             self.list = Vec::new();
@@ -58,22 +58,36 @@ impl Ranges {
     }
 
     /// Returns the consecutive offsets of the set around `offset`, if that is known to be in the set.
-    pub(super) fn around(&self, offset: u64) -> Option<Range<u64>> {
+    pub(crate) fn around(&self, offset: u64) -> Option<Range<u64>> {
         let range = self
             .list
             .get(self.list.partition_point(|range| range.end <= offset))?;
         (range.first <= offset && range.others == 0).then_some(range.first..range.end)
     }
 
+    /// Returns the ranges whose offsets are all in the set, oldest first.
+    pub(crate) fn exact(&self) -> impl DoubleEndedIterator<Item = Range<u64>> {
+        let exact = self.list.iter().filter(|range| range.others == 0);
+        exact.map(|range| range.first..range.end)
+    }
+
+    /// Returns the offset from which on the set is known exactly.
+    pub(crate) fn exact_from(&self) -> u64 {
+        self.list
+            .first()
+            .filter(|oldest| oldest.others > 0)
+            .map_or(0, |oldest| oldest.end)
+    }
+
     /// Counts the set's stored records from `first` on. `stored` counts the stored records of any range.
-    pub(super) fn count_from(&self, first: u64, stored: impl Fn(Range<u64>) -> u64) -> u64 {
+    pub(crate) fn count_from(&self, first: u64, stored: impl Fn(Range<u64>) -> u64) -> u64 {
         let later = self.list.iter().rev().take_while(|range| range.end > first);
         later
             .map(|range| stored(range.first.max(first)..range.end).saturating_sub(range.others))
             .sum()
     }
 
-    pub(super) fn is_consistent(&self, high_watermark: u64) -> bool {
+    pub(crate) fn is_consistent(&self, high_watermark: u64) -> bool {
         let edges = self.list.iter().flat_map(|range| [range.first, range.end]);
         self.len() <= MAX_RANGES && edges.chain([high_watermark + 1]).is_sorted()
     }

@@ -1,0 +1,148 @@
+//! Rooms, blocks, and deleting single messages. All of these calls are safe to repeat.
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    calls::{Call, Declined, Reply},
+    line::LineError,
+    rooms::{Grant, Participant, ParticipantPage, RoomPage},
+};
+
+use crate::{Client, DEFAULT_PUBLISH_DEADLINE, calls::CallError};
+
+/// Why a call about a room, a block or a message has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RoomError {
+    /// A name is invalid.
+    #[error("{}", .0.to_string().trim_start_matches("ERR usage: "))]
+    Invalid(LineError),
+    /// The cluster has declined the call, which has changed nothing.
+    #[error(transparent)]
+    Declined(Declined),
+    /// A right is missing, or an operator must act first.
+    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_stored "))]
+    Rejected(String),
+    /// No node has confirmed the call. A change might still have taken effect.
+    #[error("no node has confirmed the call, so try again: {0}")]
+    Unconfirmed(String),
+}
+
+impl Client {
+    pub(crate) async fn call_as_backend<T>(
+        &self,
+        call: Call,
+        pick: fn(Reply) -> Option<T>,
+    ) -> Result<T, RoomError> {
+        call.check().map_err(RoomError::Invalid)?;
+        let time = if call.is_change() {
+            DEFAULT_PUBLISH_DEADLINE
+        } else {
+            self.inner.options.read_timeout
+        };
+        let result = Box::pin(self.call(call, Instant::now() + time, &mut 0, pick)).await;
+        result.map_err(|error| match error {
+            CallError::Declined(cause @ Declined::Overloaded) => RoomError::Unconfirmed(cause.to_string()),
+            CallError::Declined(cause) => RoomError::Declined(cause),
+            CallError::OldNodes => RoomError::Declined(Declined::NeedsFormat),
+            CallError::Rejected(line) => RoomError::Rejected(line),
+            CallError::Unavailable(reasons) | CallError::Unknown(reasons) => RoomError::Unconfirmed(reasons),
+        })
+    }
+
+    /// Adds a participant to a room, or replaces their grant. The first participant makes the topic a room, in which
+    /// tokens grant nothing.
+    pub async fn add_participant(
+        &self,
+        room: &str,
+        user: &str,
+        grant: Grant,
+    ) -> Result<Participant, RoomError> {
+        let (room, person) = (room.to_owned(), user.to_owned());
+        self.call_as_backend(Call::Join { room, person, grant }, Reply::joined)
+            .await
+    }
+
+    /// Removes a participant, who gets no later message. Returns false if the user was not in the room.
+    pub async fn remove_participant(&self, room: &str, user: &str) -> Result<bool, RoomError> {
+        let (room, person) = (room.to_owned(), user.to_owned());
+        self.call_as_backend(
+            Call::Leave {
+                room,
+                person,
+                is_own: false,
+            },
+            Reply::changed,
+        )
+        .await
+    }
+
+    /// Returns up to `limit` participants whose names sort after `after`. A page has at most 1,000.
+    pub async fn participants(
+        &self,
+        room: &str,
+        after: Option<&str>,
+        limit: u64,
+    ) -> Result<ParticipantPage, RoomError> {
+        let (room, after) = (room.to_owned(), after.map(str::to_owned));
+        self.call_as_backend(
+            Call::Participants {
+                room,
+                after,
+                limit,
+                user: None,
+            },
+            Reply::participants,
+        )
+        .await
+    }
+
+    /// Returns up to `limit` rooms whose names sort after `after`. A page has at most 1,000.
+    pub async fn rooms(&self, after: Option<&str>, limit: u64) -> Result<RoomPage, RoomError> {
+        self.call_as_backend(
+            Call::Rooms {
+                after: after.map(str::to_owned),
+                limit,
+            },
+            Reply::rooms,
+        )
+        .await
+    }
+
+    /// Keeps `other` from writing to `user` in their conversation. Returns false if the block existed.
+    pub async fn block(&self, user: &str, other: &str) -> Result<bool, RoomError> {
+        self.set_block(user, other, true).await
+    }
+
+    /// Undoes [`Self::block`]. Returns false if there was no block.
+    pub async fn unblock(&self, user: &str, other: &str) -> Result<bool, RoomError> {
+        self.set_block(user, other, false).await
+    }
+
+    async fn set_block(&self, user: &str, other: &str, holds: bool) -> Result<bool, RoomError> {
+        let (blocker, blocked) = (user.to_owned(), other.to_owned());
+        self.call_as_backend(
+            Call::Block {
+                blocker,
+                blocked,
+                holds,
+                is_own: false,
+            },
+            Reply::changed,
+        )
+        .await
+    }
+
+    /// Deletes one message of a conversation or a room, and appends a notice of that. Returns false if the message was
+    /// deleted already.
+    pub async fn delete_message(&self, topic: &str, offset: u64) -> Result<bool, RoomError> {
+        self.call_as_backend(
+            Call::Delete {
+                topic: topic.to_owned(),
+                offset,
+                caller: None,
+            },
+            Reply::changed,
+        )
+        .await
+    }
+}

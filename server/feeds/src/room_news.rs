@@ -1,0 +1,278 @@
+//! Derives each user's news of rooms from the one event that a node sends to the gateway. Does no I/O.
+//!
+//! The gateway keeps the rows of the users who follow their news. It loads them once, and the events keep them current.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use wiber_protocol::{
+    calls::Changes,
+    conversation::Conversation,
+    people::{News, NewsKind},
+    rooms::{Participation, Right, RoomChange, RoomEvent, RoomSummary},
+};
+
+/// In a larger room, people are not told when others join, leave or read. A room with more followers at one gateway also
+/// reports only the newest of the messages that arrive together.
+const SMALL_ROOM: u64 = 100;
+
+/// One user's news of a room.
+pub struct RoomNews {
+    pub news: News,
+    pub is_quiet: bool,
+    /// The room's row in the user's list.
+    pub row: Option<Conversation>,
+}
+
+/// The rows of the followers in their rooms.
+#[derive(Default)]
+pub struct RoomRows {
+    /// The rooms in which each follower has a row. While the rows load, also those in which an event has removed the row.
+    followers: BTreeMap<Arc<str>, Follower>,
+    rooms: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Participation>>,
+}
+
+#[derive(Default)]
+struct Follower {
+    rooms: BTreeSet<Arc<str>>,
+    is_loaded: bool,
+}
+
+impl RoomRows {
+    /// Begins to keep a person's rows. Call this before asking a node for them.
+    pub fn follow(&mut self, person: &str) {
+        self.followers.entry(person.into()).or_default();
+    }
+
+    /// Adds rows from a node. Events that have come meanwhile prevail, because later events will update them.
+    pub fn load(&mut self, person: &str, rows: Vec<(Arc<str>, Participation)>, is_last_page: bool) {
+        for (room, row) in rows {
+            if self
+                .followers
+                .get(person)
+                .is_some_and(|follower| !follower.rooms.contains(&room))
+            {
+                self.set(&room, person, Some(row));
+            }
+        }
+        if let Some(follower) = self.followers.get_mut(person).filter(|_| is_last_page) {
+            follower.is_loaded = true;
+            (follower.rooms)
+                .retain(|room| self.rooms.get(room).is_some_and(|rows| rows.contains_key(person)));
+        }
+    }
+
+    pub fn unfollow(&mut self, person: &str) {
+        for room in self
+            .followers
+            .remove(person)
+            .into_iter()
+            .flat_map(|follower| follower.rooms)
+        {
+            self.remove_row(&room, person);
+        }
+    }
+
+    fn remove_row(&mut self, room: &str, person: &str) {
+        if let Some(rows) = self.rooms.get_mut(room) {
+            rows.remove(person);
+            if rows.is_empty() {
+                self.rooms.remove(room);
+            }
+        }
+    }
+
+    fn set(&mut self, room: &Arc<str>, person: &str, row: Option<Participation>) {
+        let Some(follower) = self.followers.get_mut(person) else {
+            return;
+        };
+        if row.is_none() && follower.is_loaded {
+            follower.rooms.remove(room);
+        } else {
+            follower.rooms.insert(room.clone());
+        }
+        match row {
+            Some(row) => drop(
+                self.rooms
+                    .entry(room.clone())
+                    .or_default()
+                    .insert(person.into(), row),
+            ),
+            None => self.remove_row(room, person),
+        }
+    }
+
+    /// Takes a page of news, and calls `tell` with each follower and what they must learn.
+    pub fn apply(&mut self, page: &Changes, mut tell: impl FnMut(&str, RoomNews)) {
+        // Change all rows first. A summary has the page's newest message, which a removed person must not see.
+        let mut newest = BTreeMap::new();
+        for event in &page.events {
+            match &event.change {
+                RoomChange::Joined { person, row } | RoomChange::Read { person, row } => {
+                    self.set(&event.topic, person, Some(row.clone()));
+                }
+                RoomChange::Left { person } => self.set(&event.topic, person, None),
+                RoomChange::Message { is_quiet, .. } => {
+                    _ = newest.insert((&event.topic, *is_quiet), event.end)
+                }
+                _ => {}
+            }
+        }
+        for event in &page.events {
+            let is_crowded = self
+                .rooms
+                .get(&event.topic)
+                .is_some_and(|rows| rows.len() as u64 > SMALL_ROOM);
+            if !matches!(event.change, RoomChange::Message { is_quiet, .. } if is_crowded && newest[&(&event.topic, is_quiet)] != event.end)
+            {
+                let summary = page.rooms.binary_search_by_key(&&event.topic, |room| &room.topic);
+                self.tell_of(event, summary.ok().map(|at| &page.rooms[at]), &mut tell);
+            }
+        }
+    }
+
+    fn tell_of(
+        &self,
+        event: &RoomEvent,
+        summary: Option<&RoomSummary>,
+        tell: &mut impl FnMut(&str, RoomNews),
+    ) {
+        let (kind, offset, user) = match &event.change {
+            RoomChange::Message { sender, .. } => (NewsKind::Message, event.end, sender.as_deref()),
+            RoomChange::Joined { person, .. } => (NewsKind::Joined, event.end, Some(&**person)),
+            RoomChange::Read { person, row } => (NewsKind::Read, row.read, Some(&**person)),
+            RoomChange::Left { person } => (NewsKind::Left, event.end, Some(&**person)),
+            RoomChange::Purged => (NewsKind::Deleted, 0, None),
+            RoomChange::Founded | RoomChange::Block { .. } => return,
+        };
+        let news = |kind, row: Option<&Participation>| RoomNews {
+            news: News {
+                kind,
+                channel: event.topic.to_string(),
+                offset,
+                user: user.map(str::to_owned),
+            },
+            is_quiet: matches!(event.change, RoomChange::Message { is_quiet: true, .. }),
+            row: summary
+                .zip(row)
+                .map(|(summary, row)| summary.for_participant(row)),
+        };
+        let (rows, is_listed) = (self.rooms.get(&event.topic), |row: &&Participation| {
+            row.grant.allow.has(Right::Subscribe)
+        });
+        let subject = user.filter(|_| kind != NewsKind::Message);
+        if let Some(person) = subject.filter(|person| self.followers.contains_key(*person)) {
+            match (kind, rows.and_then(|rows| rows.get(person))) {
+                (NewsKind::Left, _) => tell(person, news(kind, None)),
+                (_, Some(row)) if is_listed(&row) => tell(person, news(kind, Some(row))),
+                // Without the right to subscribe, the room leaves the person's list.
+                (NewsKind::Joined, Some(_)) => tell(person, news(NewsKind::Left, None)),
+                _ => {}
+            }
+        }
+        if subject.is_some() && summary.is_none_or(|room| room.participants > SMALL_ROOM) {
+            return;
+        }
+        for (person, row) in rows.into_iter().flatten().filter(|(_, row)| is_listed(row)) {
+            let is_told = match subject {
+                Some(subject) => {
+                    **person != *subject
+                        && row.grant.allow.has(Right::Presence)
+                        && event.end >= row.joined_after
+                }
+                None => kind == NewsKind::Deleted || offset > row.joined_after,
+            };
+            if is_told {
+                tell(person, news(kind, Some(row)));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::rooms::{Grant, Tally};
+
+    use super::*;
+
+    fn row(joined_after: u64) -> Participation {
+        Participation {
+            grant: Grant::default(),
+            joined_after,
+            read: joined_after,
+            own: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn nobody_learns_of_a_message_outside_their_time_and_a_late_load_brings_nobody_back() {
+        let mut rows = RoomRows::default();
+        for person in ["stays", "leaves", "joins"] {
+            rows.follow(person);
+        }
+        rows.load("stays", vec![("r".into(), row(0))], true);
+        let message = || RoomChange::Message {
+            sender: None,
+            is_quiet: false,
+        };
+        let events = [
+            (1, message()),
+            (
+                1,
+                RoomChange::Left {
+                    person: "leaves".into(),
+                },
+            ),
+            (
+                1,
+                RoomChange::Joined {
+                    person: "joins".into(),
+                    row: row(1),
+                },
+            ),
+            (2, message()),
+        ];
+        let page = Changes {
+            events: events
+                .map(|(end, change)| RoomEvent {
+                    log_index: 9,
+                    topic: "r".into(),
+                    end,
+                    change,
+                })
+                .into(),
+            rooms: vec![RoomSummary {
+                topic: "r".into(),
+                high_watermark: 2,
+                participants: 200,
+                tally: Tally {
+                    runs: vec![(1, 3)],
+                    ..Tally::default()
+                },
+                last: None,
+            }],
+            ..Changes::default()
+        };
+        let mut told = Vec::new();
+        rows.apply(&page, |person, RoomNews { news, row, .. }| {
+            told.push(format!(
+                "{person} {:?} {} {:?}",
+                news.kind,
+                news.offset,
+                row.map(|row| row.unread)
+            ));
+        });
+        let expected = [
+            "stays Message 1 Some(2)",
+            "leaves Left 1 None",
+            "joins Joined 1 Some(1)",
+            "joins Message 2 Some(1)",
+            "stays Message 2 Some(2)",
+        ];
+        assert_eq!(told, expected);
+        rows.load("leaves", vec![("r".into(), row(0))], true);
+        assert!(!rows.rooms["r"].contains_key("leaves"));
+    }
+}

@@ -1,0 +1,79 @@
+//! The users who follow their news at this gateway. All sockets of a user share that user's [rows](RoomRows).
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use wiber_feeds::{RoomNews, RoomRows};
+use wiber_protocol::{calls::Changes, rooms::Participation};
+
+#[derive(Clone, Default)]
+pub(super) struct RoomFollowers(Arc<Mutex<Followers>>);
+
+#[derive(Default)]
+struct Followers {
+    by_name: HashMap<String, Weak<RoomFollower>>,
+    rows: RoomRows,
+}
+
+/// Keeps a user's rows until it is dropped.
+pub(crate) struct RoomFollower {
+    all: RoomFollowers,
+    name: String,
+    pub loaded: OnceCell<()>,
+}
+
+impl RoomFollowers {
+    pub(super) fn follow(&self, name: &str) -> Arc<RoomFollower> {
+        let mut all = self.0.lock();
+        all.by_name.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let follower = Arc::new(RoomFollower {
+                all: self.clone(),
+                name: name.to_owned(),
+                loaded: OnceCell::new(),
+            });
+            all.by_name.insert(name.to_owned(), Arc::downgrade(&follower));
+            // An earlier follower of this name may not have been dropped yet.
+            all.rows.unfollow(name);
+            all.rows.follow(name);
+            follower
+        })
+    }
+
+    /// Calls `tell` with each user's news of rooms. After a loss, all users subscribe again, and load their rows anew.
+    pub(super) fn apply(&self, page: &Changes, tell: impl FnMut(&str, RoomNews)) {
+        let mut all = self.0.lock();
+        if page.lost {
+            *all = Followers::default();
+        }
+        all.rows.apply(page, tell);
+    }
+}
+
+impl RoomFollower {
+    fn is_listed(&self, all: &Followers) -> bool {
+        all.by_name
+            .get(&self.name)
+            .is_some_and(|listed| std::ptr::eq(listed.as_ptr(), self))
+    }
+
+    pub(super) fn load(&self, rows: Vec<(Arc<str>, Participation)>, is_last_page: bool) {
+        let mut all = self.all.0.lock();
+        if self.is_listed(&all) {
+            all.rows.load(&self.name, rows, is_last_page);
+        }
+    }
+}
+
+impl Drop for RoomFollower {
+    fn drop(&mut self) {
+        let mut all = self.all.0.lock();
+        if self.is_listed(&all) {
+            all.by_name.remove(&self.name);
+            all.rows.unfollow(&self.name);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! What a user can do with rooms, blocks and their own messages.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    calls::{Call, Reply},
+    rooms::{MAX_PAGE, ParticipantPage, check_room},
+};
+
+use super::{OpenedBy, Store, caller, reading::charge_subscription};
+use crate::app_port::{
+    limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollower, user::User,
+};
+
+impl Store {
+    /// Prepares a subscription to the user's personal channel, and loads their rows in rooms if no other socket has.
+    pub(crate) async fn follow_news(
+        &self,
+        user: &User,
+        channel: &str,
+        opener: OpenedBy,
+    ) -> Result<Arc<RoomFollower>, Refusal> {
+        charge_subscription(user, opener)?;
+        caller(user, Right::Subscribe, channel)?;
+        let follower = self.room_followers.follow(user.name());
+        let load = async || {
+            let (mut after, mut cost) = (None, 0);
+            loop {
+                let call = Call::Participations {
+                    person: user.name().to_owned(),
+                    after,
+                };
+                let rows = self
+                    .call(call, Instant::now(), &mut cost, Reply::participations)
+                    .await?;
+                after = rows
+                    .last()
+                    .filter(|_| rows.len() as u64 == MAX_PAGE)
+                    .map(|(room, _)| room.to_string());
+                follower.load(rows, after.is_none());
+                if after.is_none() {
+                    // The user's next pages wait for this debt.
+                    user.account.spend_cost(cost, Instant::now());
+                    return Ok::<_, Refusal>(());
+                }
+            }
+        };
+        follower.loaded.get_or_try_init(load).await?;
+        Ok(follower)
+    }
+
+    pub(crate) async fn participants(
+        &self,
+        user: &User,
+        room: String,
+        after: Option<String>,
+        limit: u64,
+    ) -> Result<ParticipantPage, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
+        check_room(&room).map_err(|_| Refusal::DENIED)?;
+        let call = Call::Participants {
+            room: room.clone(),
+            after,
+            limit,
+            user: Some(user.name().to_owned()),
+        };
+        let mut page = self.read_page(user, call, Reply::participants).await?;
+        self.people.add_presence(&room, &mut page);
+        Ok(page)
+    }
+
+    pub(crate) async fn leave(&self, user: &User, room: String) -> Result<bool, Refusal> {
+        user.try_consume(RefusingRateLimit::Messages)?;
+        check_room(&room).map_err(|_| Refusal::DENIED)?;
+        self.change(
+            user,
+            Call::Leave {
+                room,
+                person: user.name().to_owned(),
+                is_own: true,
+            },
+        )
+        .await
+    }
+
+    pub(crate) async fn block(&self, user: &User, blocked: String, holds: bool) -> Result<bool, Refusal> {
+        user.try_consume(RefusingRateLimit::Messages)?;
+        let call = Call::Block {
+            blocker: user.name().to_owned(),
+            blocked,
+            holds,
+            is_own: true,
+        };
+        call.check()
+            .map_err(|error| Refusal::bad_request(error.to_string().trim_start_matches("ERR usage: ")))?;
+        self.change(user, call).await
+    }
+
+    pub(crate) async fn delete(&self, user: &User, topic: String, offset: u64) -> Result<bool, Refusal> {
+        user.try_consume(RefusingRateLimit::Messages)?;
+        if topic.starts_with(wiber_protocol::rooms::PERSONAL_PREFIX) {
+            return Err(Refusal::DENIED);
+        }
+        let caller = Some(caller(user, Right::Subscribe, &topic)?);
+        self.change(
+            user,
+            Call::Delete {
+                topic,
+                offset,
+                caller,
+            },
+        )
+        .await
+    }
+
+    async fn change(&self, user: &User, call: Call) -> Result<bool, Refusal> {
+        let mut cost = 0;
+        let changed = self.call(call, Instant::now(), &mut cost, Reply::changed).await;
+        user.account.spend_cost(cost, Instant::now());
+        changed
+    }
+}

@@ -1,0 +1,54 @@
+//! The flag `--app-queue`, which gives each message of a conversation or a room a job.
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wiber_client::{Client, calls::CallError};
+use wiber_protocol::rooms::check_room;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AppQueueOptions {
+    /// Add a job named `message` to this queue for each message of a conversation or a room
+    #[arg(long, env = "WIBER_APP_QUEUE", value_name = "NAME", value_parser = parse_name)]
+    app_queue: Option<String>,
+}
+
+fn parse_name(name: &str) -> Result<String, &'static str> {
+    check_room(name)
+        .map(|()| name.to_owned())
+        .map_err(|_| "this is no topic's name, or is a pattern, a conversation or one of Wiber's own topics")
+}
+
+/// Turns true when the first attempt to give the queue its position has succeeded or was refused. Until then, a message
+/// might get no job.
+pub(crate) type AppQueueBegun = watch::Receiver<bool>;
+
+impl AppQueueOptions {
+    /// Adds jobs until the gateway closes.
+    pub(crate) fn start(self, client: Client, closing: &CancellationToken) -> AppQueueBegun {
+        let (begun, watching) = watch::channel(self.app_queue.is_none());
+        let Some(queue) = self.app_queue else {
+            return watching;
+        };
+        tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
+            let mut reported = None;
+            let tell = |result| {
+                let failure = match result {
+                    // The gateway reports an outage of the cluster elsewhere.
+                    Err(CallError::Unavailable(_) | CallError::Unknown(_)) => return,
+                    result => Result::<(), _>::err(result),
+                };
+                match &failure {
+                    _ if failure == reported => {}
+                    Some(error) => {
+                        tracing::error!("messages get no jobs in the queue {queue} of --app-queue: {error}")
+                    }
+                    None => tracing::info!("messages get their jobs in the queue {queue} again"),
+                }
+                reported = failure;
+                begun.send_if_modified(|begun| !std::mem::replace(begun, true));
+            };
+            wiber_feeds::announce_messages(&client, &queue, tell).await;
+        }));
+        watching
+    }
+}
