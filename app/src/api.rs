@@ -97,6 +97,7 @@ pub async fn publish(
     #[server(default)] message_id: Option<String>,
     #[server(default)] exact: Option<bool>,
     #[server(default)] seen: Option<u64>,
+    #[server(default)] in_room: Option<bool>,
 ) -> Result<PublishReport, ApiError> {
     let request = wiber_api::service::PublishRequest {
         message,
@@ -104,6 +105,7 @@ pub async fn publish(
         message_id,
         exact: exact.unwrap_or(false),
         seen,
+        in_room: in_room.unwrap_or(false),
     };
     to_api_result(on_server::cluster_service()?.publish(convo, request).await)
 }

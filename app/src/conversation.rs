@@ -117,7 +117,13 @@ pub struct MessengerContext {
     /// The number of this messenger. A page can show two messengers ("seats") side by side, one for each person.
     pub number: usize,
     pub person: StoredValue<String>,
+    /// The other person, or the name of the room.
     pub other: StoredValue<String>,
+    pub is_room: bool,
+    /// Whether the person looks into a room without being a participant.
+    pub is_outsider: Memo<bool>,
+    /// Renders the button for the message at a topic and an offset. `None` if the user's role may not delete.
+    pub delete_button: Option<fn(&str, u64) -> AnyView>,
     pub read_by_other: Memo<u64>,
     /// The offset of the newest message that was on the screen.
     pub seen: RwSignal<u64>,
@@ -207,6 +213,12 @@ struct Context {
     is_sending: StoredValue<bool>,
 }
 
+impl Context {
+    fn is_room(self) -> bool {
+        self.seat.is_some_and(|seat| seat.is_room)
+    }
+}
+
 #[component]
 fn Loaded(
     convo: String,
@@ -252,7 +264,12 @@ fn Loaded(
     let title = if let Some(seat) = seat {
         let href = crate::pages::topic(&convo);
         let rel = link_rel(&href);
-        view! { <h2>{seat.other.get_value()}</h2><p><a href=href rel=rel>{convo.clone()}</a></p> }.into_any()
+        let label = if seat.is_room {
+            "the room’s topic".to_owned()
+        } else {
+            convo.clone()
+        };
+        view! { <h2>{seat.other.get_value()}</h2><p><a href=href rel=rel>{label}</a></p> }.into_any()
     } else {
         let name = memo(move || context.convo.get_value());
         view! {

@@ -2,9 +2,11 @@
 //! buttons to kill them.
 
 mod address;
+mod delete_button;
 mod feed;
 mod inbox;
 mod name_form;
+mod rooms;
 mod thread;
 
 use leptos::prelude::*;

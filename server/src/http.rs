@@ -41,6 +41,7 @@ mod recording;
 mod records;
 mod rest;
 mod results;
+mod rooms;
 mod sample;
 mod schedules;
 mod search;
@@ -95,6 +96,7 @@ pub(crate) fn router(
     );
     let mut api = records::routes()
         .merge(conversations::routes())
+        .merge(rooms::routes())
         .merge(users::routes())
         .merge(batch::routes())
         .merge(results::routes())

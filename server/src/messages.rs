@@ -10,8 +10,8 @@ use std::{
 use tokio::time::timeout;
 use wiber_api::service::{HISTORY_LIMIT, HistoryPage, PublishReport, PublishRequest, ServiceError};
 use wiber_client::{
-    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, Group, GroupOptions,
-    LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
+    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, DirectMessage, Group,
+    GroupOptions, LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
     tails::{EndError, TopicEnd},
 };
 use wiber_feeds::{Feeds, Reader};
@@ -130,9 +130,13 @@ impl Messages {
         let is_new_id = given_id.is_none();
         // Choose the id here, so that the error answer can contain it if the result is unknown.
         let id = given_id.unwrap_or_else(|| self.client.make_id());
-        let published = if let Some((seen, message)) = request.seen.zip(direct_message(convo, &request)) {
+        let published = if let Some(message) = direct_message(convo, &request) {
             let message = message.id(&id).deadline(CHANGE_TIMEOUT);
-            match self.client.send_direct(&message.clone().seen(seen)).await {
+            let with_seen = request
+                .seen
+                .into_iter()
+                .fold(message.clone(), DirectMessage::seen);
+            match self.client.send_direct(&with_seen).await {
                 // The dashboard also works with nodes before 0.5.0, which lack `seen`.
                 Err(error) if error.refusal() == Some(Refusal::Unsupported) => {
                     self.client.send_direct(&message).await
@@ -362,6 +366,9 @@ pub(crate) fn outcome_unknown(reason: &str, id: &str) -> String {
 fn publish_error(error: PublishError, id: String) -> PublishFailure {
     if let Some(full @ Refusal::TopicFull) = error.refusal() {
         return ServiceError::TopicFull(format!("Not published: {full}.")).into();
+    }
+    if let Some(refusal @ Refusal::NotPermitted) = error.refusal() {
+        return ServiceError::Forbidden(format!("Not published: {refusal}.")).into();
     }
     if error.refusal() == Some(Refusal::UnknownSeen) {
         let detail = "The conversation has changed too much to tell whether this message is stored. Send it again if it is missing.";

@@ -32,8 +32,10 @@ pub(super) fn message_form(context: Context) -> AnyView {
         }
     };
     let is_seated = context.seat.is_some();
+    let is_outsider = move || context.seat.is_some_and(|seat| seat.is_outsider.get());
     view! {
-        <form class="say" method="post" action=prefixed(Publish::url()) on:submit=submit>
+        <form class="say" method="post" action=prefixed(Publish::url()) hidden=is_outsider on:submit=submit>
+            <input type="hidden" name="in_room" value=context.is_room().to_string() />
             <input type="hidden" name="convo" value=convo />
             <input type="hidden" name="exact" value="true" />
             <input

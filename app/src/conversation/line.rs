@@ -221,7 +221,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> A
     let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
     let own_seat = seat.filter(|seat| is_from(seat.person));
     // In the messenger, a message's alignment (left or right) shows which of the two people wrote it.
-    let is_plain = own_seat.is_some() || seat.is_some_and(|seat| is_from(seat.other));
+    let is_plain = own_seat.is_some() || seat.is_some_and(|seat| !seat.is_room && is_from(seat.other));
     let (offset, href) = (view.offset, pages::message(convo, view.offset));
     let rel = link_rel(&href);
     let (place, words) = match seat {
@@ -238,6 +238,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> A
         });
         view! { <span class=word>{word}</span> }.into_any()
     });
+    let delete = seat.and_then(|seat| Some(seat.delete_button?(convo, offset)));
     let moment = move || {
         Clock {
             now_ms: live.last_frame_at_untracked(),
@@ -259,6 +260,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> A
             <span class="state">
                 {status.step.filter(|_| seat.is_none()).map(progress_squares)}
                 <a class="place" title="Follow this message through the cluster. The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=href rel=rel>{place}</a>
+                {delete}
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
                         {moment}

@@ -245,6 +245,12 @@ pub(super) fn send_draft(context: Context) {
     }
 }
 
+/// The topic of an outbox. The outbox is still sent after its conversation was closed.
+struct Destination {
+    convo: String,
+    is_room: bool,
+}
+
 /// Sends the messages of the outbox, one at a time. Sends each message again until the cluster acknowledges or refuses
 /// it.
 fn send_all(context: Context) {
@@ -254,7 +260,11 @@ fn send_all(context: Context) {
     if was_sending != Some(false) {
         return;
     }
-    let (key, convo) = (keep::storage_key(context), context.convo.get_value());
+    let key = keep::storage_key(context);
+    let to = Destination {
+        convo: context.convo.get_value(),
+        is_room: context.is_room(),
+    };
     spawn_local(async move {
         let mut backoff = Backoff::default();
         while let Some(next) = context
@@ -263,7 +273,7 @@ fn send_all(context: Context) {
             .flatten()
         {
             let id = next.message_id.clone();
-            send(next, &convo, context).await;
+            send(next, &to, context).await;
             let is_unconfirmed = context
                 .transcript
                 .try_with_untracked(|transcript| transcript.is_unconfirmed(&id));
@@ -274,14 +284,14 @@ fn send_all(context: Context) {
             }
         }
         if context.is_sending.try_set_value(false).is_some() {
-            send_saved_outbox(&key, &convo).await;
+            send_saved_outbox(&key, &to).await;
         }
     });
 }
 
 /// Continues to send a conversation's saved outbox after the user has left the conversation. A refused message stays in
 /// the outbox, so that the user sees it and the reason for the refusal after coming back.
-async fn send_saved_outbox(key: &str, convo: &str) {
+async fn send_saved_outbox(key: &str, to: &Destination) {
     let mut stored = String::new();
     let mut backoff = Backoff::default();
     while let Some(next) = keep::load_unconfirmed(key)
@@ -289,7 +299,7 @@ async fn send_saved_outbox(key: &str, convo: &str) {
         .next()
         .filter(|next| next.message_id != stored)
     {
-        match try_publish(convo, &next.message_id, next.sender, next.text, next.seen).await {
+        match try_publish(to, &next.message_id, next.sender, next.text, next.seen).await {
             Ok(_) => {
                 let mut left = keep::load_unconfirmed(key);
                 left.retain(|message| message.message_id != next.message_id);
@@ -302,9 +312,9 @@ async fn send_saved_outbox(key: &str, convo: &str) {
     }
 }
 
-async fn send(message: OutgoingMessage, convo: &str, context: Context) {
+async fn send(message: OutgoingMessage, to: &Destination, context: Context) {
     let id = message.message_id;
-    let answer = try_publish(convo, &id, message.sender, message.text, message.seen).await;
+    let answer = try_publish(to, &id, message.sender, message.text, message.seen).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.handle_publish_answer(&id, &status, now_us()),
         Err(error) if error.is_refusal() => transcript.mark_refused(&id, &error.detail),
@@ -314,19 +324,20 @@ async fn send(message: OutgoingMessage, convo: &str, context: Context) {
 
 /// Makes one attempt to publish a message, and returns the node's answer.
 async fn try_publish(
-    convo: &str,
+    to: &Destination,
     id: &str,
     sender: String,
     text: String,
     seen: u64,
 ) -> Result<String, api::ApiError> {
     let publish = api::publish(
-        convo.to_owned(),
+        to.convo.clone(),
         text,
         Some(sender),
         Some(id.to_owned()),
         Some(true),
         Some(seen),
+        to.is_room.then_some(true),
     );
     let Either::Left((answer, _)) = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await
     else {

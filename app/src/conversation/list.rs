@@ -64,7 +64,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     });
     let unseen = text(move || {
         let is_behind = |seat: super::MessengerContext| {
-            !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset()
+            !is_at_end.get() && seat.seen.get() < transcript.read().newest_message_offset()
         };
         crate::ui::parts::text_if(context.seat.is_some_and(is_behind), "new messages below")
     });
@@ -104,16 +104,16 @@ fn follow_newest(
             .take_while(|line| matches!(line, Line::Outgoing(_)))
             .count();
         if let Some(list) = list.get().filter(|_| is_at_end.get() || Some(outgoing) > before) {
-            let newest = match lines.iter().rev().nth(outgoing) {
-                Some(Line::Stored(newest)) => newest.view.offset,
-                _ => 0,
-            };
+            let newest = lines.iter().rev().find_map(|line| match line {
+                Line::Stored(newest) => Some(newest.view.offset),
+                _ => None,
+            });
             let seat = context.seat.filter(|_| !context.live.hidden());
             // Scroll in the next animation frame, because the new lines are not on the page until then.
             request_animation_frame(move || {
                 list.set_scroll_top(list.scroll_height());
                 if let Some(seat) = seat.filter(|_| is_last_message_visible(&list)) {
-                    seat.seen.try_set(newest);
+                    seat.seen.try_set(newest.unwrap_or(0));
                 }
             });
         }

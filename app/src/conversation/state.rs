@@ -75,7 +75,8 @@ pub enum QueueError {
 /// The stored messages and the outbox of one conversation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transcript {
-    /// The stored messages, ordered by offset. A gap in the offsets means that the messages in between were deleted.
+    /// The stored messages, ordered by offset. A gap in the offsets means that the messages in between were deleted. The
+    /// notices of deletions are here too, but have no line.
     stored: VecDeque<StoredMessage>,
     /// The offset of the next message that the page expects; `None` until the history was read.
     next_offset: Option<u64>,
@@ -149,16 +150,43 @@ impl Transcript {
                 _ => Arrival::Duplicate,
             };
         }
-        let own = self.take_outgoing(&message.message_id);
+        let (own, is_notice) = (self.take_outgoing(&message.message_id), message.deletes.is_some());
         self.by_id.insert(message.message_id.clone(), offset);
         self.stored.push_back(StoredMessage { view: message, own });
         self.next_offset = Some(expected + 1);
+        if is_notice {
+            self.drop_deleted();
+        }
         if self.stored.len() > MESSAGES_KEPT + self.earlier
             && let Some(oldest) = self.stored.pop_front()
         {
             self.by_id.remove(&oldest.view.message_id);
         }
         Arrival::Next
+    }
+
+    /// Removes every message that a notice names, also from the outbox. A page of the history or the answer to a
+    /// publish request can arrive after the notice.
+    fn drop_deleted(&mut self) {
+        let deleted: Vec<u64> = self
+            .stored
+            .iter()
+            .filter_map(|stored| stored.view.deletes)
+            .collect();
+        if deleted.is_empty() {
+            return;
+        }
+        self.retain(&|offset| !deleted.contains(&offset));
+        self.outbox.retain(|outgoing| match &outgoing.delivery {
+            Delivery::Acknowledged(receipt) => receipt.offset.is_none_or(|offset| !deleted.contains(&offset)),
+            _ => true,
+        });
+    }
+
+    /// Returns the offset of the newest stored message that is no notice, or 0.
+    pub fn newest_message_offset(&self) -> u64 {
+        let newest = self.stored.iter().rfind(|stored| stored.view.deletes.is_none());
+        newest.map_or(0, |stored| stored.view.offset)
     }
 
     /// Returns the offset of the oldest stored message.
@@ -184,6 +212,7 @@ impl Transcript {
                 self.by_id.insert(view.message_id.clone(), view.offset);
                 self.stored.push_front(StoredMessage { view, own: None });
             }
+            self.drop_deleted();
         }
     }
 
@@ -271,6 +300,7 @@ impl Transcript {
                 .first_sent_us
                 .map_or(0, |first| now_us.saturating_sub(first));
             outgoing.delivery = Delivery::Acknowledged(receipt);
+            self.drop_deleted();
         } else if let Some(stored) = self.stored_mut(message_id)
             && let Some(own) = &mut stored.own
         {
@@ -376,7 +406,9 @@ impl Transcript {
                 lines.push(Line::Deleted { from, to: offset - 1 });
             }
             expected = Some(offset + 1);
-            lines.push(Line::Stored(stored.clone()));
+            if stored.view.deletes.is_none() {
+                lines.push(Line::Stored(stored.clone()));
+            }
         }
         lines.extend(self.outbox.iter().cloned().map(Line::Outgoing));
         lines

@@ -19,6 +19,7 @@ fn message(offset: u64, id: &str) -> MessageView {
         sender: None,
         binary_bytes: None,
         quiet: false,
+        deletes: None,
     }
 }
 
@@ -377,4 +378,25 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_notice_removes_its_message_wherever_that_comes_from_and_has_no_line() {
+    let notice = |offset, target| MessageView {
+        deletes: Some(target),
+        ..message(offset, &format!("deleted:{target}"))
+    };
+    let mut transcript = Transcript::from_history(vec![message(3, "c"), message(4, "d")]);
+    transcript.queue("late".into(), "alice", "hello").unwrap();
+    for (offset, target) in [(5, 4), (6, 2)] {
+        assert_eq!(transcript.receive(notice(offset, target)), Arrival::Next);
+    }
+    transcript.prepend(3, vec![message(1, "a"), message(2, "late")]);
+    transcript.handle_publish_answer("late", "OK duplicate late 2", 0);
+    assert_eq!(offsets(&transcript), [1, 3]);
+    assert_eq!(transcript.lines().last(), Some(&Line::Deleted { from: 4, to: 4 }));
+    assert_eq!(
+        (transcript.newest_message_offset(), transcript.expected_offset()),
+        (3, 7)
+    );
 }

@@ -1,9 +1,10 @@
-//! The query parameters of the Messages page. `as` names the person. `with` or `topic` selects the open conversation.
-//! `after` selects a page of the conversation list. The second person's parameters end in `2`.
+//! The query parameters of the Messages page. `as` names the person. `with`, `topic` or `room` selects the open
+//! conversation. `rooms` replaces the person's list by all rooms, and `after` selects a page of the list. The second
+//! person's parameters end in `2`.
 
 use leptos::prelude::*;
 use wiber_api::words::percent_encode;
-use wiber_protocol::{conversation::topic_of, line::LineError};
+use wiber_protocol::{conversation::topic_of, line::LineError, rooms::check_room};
 
 use crate::prefix::prefixed;
 
@@ -89,8 +90,21 @@ impl PersonParams {
         address
     }
 
-    /// Returns the topic of the open conversation.
+    /// Returns the current address with another conversation open. `parameter` is `with`, `topic` or `room`.
+    pub(super) fn opening(self, parameter: &str, name: Option<&str>) -> Address {
+        self.with_params(&[("with", None), ("topic", None), ("room", None), (parameter, name)])
+    }
+
+    pub(super) fn is_room_open(self) -> bool {
+        self.get("with").is_empty() && self.get("topic").is_empty() && !self.get("room").is_empty()
+    }
+
+    /// Returns the topic of the open conversation or room.
     pub(super) fn topic(self) -> Option<Result<String, LineError>> {
+        if self.is_room_open() {
+            let room = self.get("room");
+            return Some(check_room(&room).map(|()| room));
+        }
         match (self.get("with"), self.get("topic")) {
             (other, _) if !other.is_empty() => Some(topic_of(&self.get("as"), &other)),
             (_, topic) => (!topic.is_empty()).then_some(Ok(topic)),

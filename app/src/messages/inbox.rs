@@ -1,4 +1,4 @@
-//! A person's conversations, newest first, with their last lines and unread counts.
+//! A person's conversations and rooms, newest first, with their last lines and unread counts.
 
 use leptos::prelude::*;
 use wiber_api::words::{group_digits, percent_encode};
@@ -8,6 +8,7 @@ use super::{
     address::PersonParams,
     feed::{Feed, feed},
     name_form::{focus_soon, name_form},
+    rooms::{all_rooms, participant_count},
     thread::error_view,
 };
 use crate::{
@@ -23,16 +24,42 @@ use crate::{
 
 pub(super) fn inbox(side: PersonParams, person: String) -> AnyView {
     let leave = memo(move || {
-        side.with_params(&[("as", Some("")), ("with", None), ("topic", None), ("after", None)])
-            .href()
+        side.with_params(&[
+            ("as", Some("")),
+            ("with", None),
+            ("topic", None),
+            ("room", None),
+            ("after", None),
+        ])
+        .href()
     });
     let name = person.clone();
+    let shows_rooms = memo(move || side.has("rooms"));
     let pages = each_name(
-        memo(move || vec![side.get("after")]),
-        move |after| match check_person(&person) {
-            Ok(()) => page(side, &person, &after),
-            Err(error) => error_view(error),
+        memo(move || vec![format!("{} {}", shows_rooms.get(), side.get("after"))]),
+        move |_| match (
+            check_person(&person),
+            untrack(|| (shows_rooms.get(), side.get("after"))),
+        ) {
+            (Ok(()), (true, after)) => all_rooms(side, &after),
+            (Ok(()), (false, after)) => page(side, &person, &after),
+            (Err(error), _) => error_view(error),
         },
+    );
+    let switch = link(
+        "word lists",
+        memo(move || {
+            side.with_params(&[("rooms", (!shows_rooms.get()).then_some("all")), ("after", None)])
+                .href()
+        }),
+        memo(move || {
+            if shows_rooms.get() {
+                "show your own list"
+            } else {
+                "show all rooms"
+            }
+            .to_owned()
+        }),
     );
     view! {
         <div class="inbox">
@@ -42,6 +69,7 @@ pub(super) fn inbox(side: PersonParams, person: String) -> AnyView {
             </div>
             {name_form(side, "with", "Write to", "Open")}
             {pages}
+            {switch}
         </div>
     }
     .into_any()
@@ -100,11 +128,12 @@ fn row(side: PersonParams, feed: Feed, topic: String) -> AnyView {
     let href = memo(move || {
         let listed = listed.read();
         let is_by_name = listed.sorted_topic.is_none() && listed.with.trim() == listed.with;
-        side.with_params(&[
-            ("with", is_by_name.then_some(&listed.with)),
-            ("topic", (!is_by_name).then_some(&listed.topic)),
-        ])
-        .href()
+        let (parameter, name) = match (listed.room, is_by_name) {
+            (true, _) => ("room", &listed.topic),
+            (false, true) => ("with", &listed.with),
+            (false, false) => ("topic", &listed.topic),
+        };
+        side.opening(parameter, Some(name)).href()
     });
     let current = derived(move || (side.topic() == Some(Ok(listed.read().topic.clone()))).then_some("true"));
     let content = memo(move || summary(&listed.read(), &side.get("as"), Clock::from_live(live)));
@@ -129,7 +158,14 @@ fn row(side: PersonParams, feed: Feed, topic: String) -> AnyView {
 }
 
 fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
-    let mut row = markup!("<bdi class=name>{}</bdi> ", conversation.with);
+    let mut row = markup!(
+        "<bdi class=name>{}</bdi> ",
+        if conversation.room {
+            &conversation.topic
+        } else {
+            &conversation.with
+        }
+    );
     if let Some(last) = &conversation.last {
         let moment = clock.format_time(last.at_ms);
         let short = moment
@@ -137,9 +173,13 @@ fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
             .or_else(|| moment.rsplit_once(':'))
             .unwrap_or_default()
             .0;
-        let from = text_if(last.sender.as_deref() == Some(person), "you: ");
+        let from = match last.sender.as_deref() {
+            Some(sender) if sender == person => "you: ".to_owned(),
+            Some(sender) if conversation.room => format!("{sender}: "),
+            _ => String::new(),
+        };
         let line = last.text.as_deref().unwrap_or("binary");
-        row.push(&markup!("<time>{short}</time> <span class=last><i>{from}</i><bdi>{line}</bdi></span> "; short, from, line));
+        row.push(&markup!("<time>{short}</time> <span class=last><i><bdi>{from}</bdi></i><bdi>{line}</bdi></span> "; short, from, line));
     }
     if conversation.unread > 0 {
         row.push(&markup!(
@@ -149,6 +189,11 @@ fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
     }
     if conversation.sorted_topic.is_some() || conversation.with.trim() != conversation.with {
         row.push(&markup!(" <i class=last>in {}</i>", conversation.topic));
+    }
+    if let Some(count) = conversation.participants {
+        row.push(&markup!(" <i class=last>room, {}</i>", participant_count(count)));
+    } else if conversation.blocked {
+        row.push(&markup!(" <i class=last>blocked</i>"));
     }
     row
 }

@@ -1,23 +1,27 @@
-//! The open conversation in one person's messenger. It marks the messages on the screen as read.
+//! The open conversation or room in one person's messenger. It marks the messages on the screen as read.
 
 use leptos::{prelude::*, task::spawn_local};
-use wiber_api::words::percent_encode;
+use wiber_api::{role::UserRole, words::percent_encode};
 use wiber_protocol::{
     conversation::{people_of, side_of, sorted_topic},
     line::LineError,
 };
 
-use super::{address::PersonParams, feed::feed};
+use super::{address::PersonParams, delete_button::delete_button, feed::feed, rooms::participants};
 use crate::{
     conversation::{MessengerContext, OneConversation, mark_read},
     reactive::{each_name, memo},
     reconnect::retry_pause,
-    ui::{controls::note, parts::link},
+    role::has_role,
+    ui::{
+        controls::{note, text},
+        parts::{link, text_if},
+    },
 };
 
 pub(super) fn thread(side: PersonParams, person: String) -> AnyView {
     let content = each_name(
-        memo(move || vec![format!("{:?}", side.topic())]),
+        memo(move || vec![format!("{:?} {}", side.topic(), side.is_room_open())]),
         move |_| match untrack(|| side.topic()) {
             Some(Ok(topic)) => open_thread(side, person.clone(), topic),
             Some(Err(error)) => error_view(error),
@@ -29,7 +33,7 @@ pub(super) fn thread(side: PersonParams, person: String) -> AnyView {
             ),
         },
     );
-    let back = memo(move || side.with_params(&[("with", None), ("topic", None)]).href());
+    let back = memo(move || side.opening("with", None).href());
     view! { <div class="thread">{link("word back", back, memo(move || format!("{}’s conversations", side.get("as"))))}{content}</div> }.into_any()
 }
 
@@ -45,10 +49,12 @@ pub(super) fn error_view(error: LineError) -> AnyView {
 }
 
 fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
-    let (Some(people), Some(own)) = (people_of(&topic), side_of(&topic, &person)) else {
-        return error_view(LineError::Usage("this is not one of your conversations"));
+    let is_room = untrack(|| side.is_room_open());
+    let other = match people_of(&topic).zip(side_of(&topic, &person)) {
+        Some((people, own)) => people[1 - own].to_string(),
+        None if is_room => topic.clone(),
+        None => return error_view(LineError::Usage("this is not one of your conversations")),
     };
-    let other = StoredValue::new(people[1 - own].to_string());
     let page = feed(&format!(
         "person={}&topic={}",
         percent_encode(&person),
@@ -65,14 +71,30 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
     let seat = MessengerContext {
         number: side.number,
         person: StoredValue::new(person),
-        other,
+        other: StoredValue::new(other),
+        is_room,
+        is_outsider: memo(move || {
+            is_room
+                && page
+                    .read()
+                    .as_ref()
+                    .is_some_and(|page| page.conversations.is_empty())
+        }),
+        delete_button: has_role(UserRole::Operate).then_some(delete_button),
         read_by_other: memo(move || listed.read().read_by_other),
         seen: RwSignal::new(0),
         sorted_href: memo(move || side.with_params(&[("topic", sorted.as_deref())]).href()),
     };
+    let participants = is_room.then(|| participants(&topic));
+    let outside = text(move || {
+        text_if(
+            seat.is_outsider.get(),
+            "This room is not in your list, so you can only read here.",
+        )
+    });
     let convo = memo(move || topic.clone());
     let failure = mark_seen(seat, convo, memo(move || listed.read().read));
-    view! { <OneConversation convo seat />{note("alarm small", failure.into())} }.into_any()
+    view! { <OneConversation convo seat />{note("outside small", outside)}{participants}{note("alarm small", failure.into())} }.into_any()
 }
 
 /// Marks the seen messages as read. Sends one request at a time, and retries until the request succeeds or is refused.
@@ -87,7 +109,7 @@ fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> Rw
         // Read `is_marking` before any early return, so that this effect reruns when a mark-as-read request ends. The
         // rerun clears the error of a request that failed although its messages already count as read.
         let (seen, is_busy) = (seat.seen.get(), is_marking.get());
-        if seen <= read.get() {
+        if seen <= read.get() || seat.is_outsider.get() {
             marked.set_value(0);
             return failure.set(String::new());
         }

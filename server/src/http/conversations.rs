@@ -12,6 +12,7 @@ use wiber_client::{ConversationPage, DirectMessage, ReadError};
 use wiber_protocol::{
     conversation::{check_person, topic_of},
     line::{check_id, check_topic},
+    rooms::check_room,
 };
 
 use super::body::JsonBody;
@@ -29,18 +30,21 @@ use crate::{
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Messages)
         .for_look("GET /api/conversations", list)
-        .summary("list_conversations", "List a person's conversations")
+        .summary("list_conversations", "List a person's conversations and rooms")
         .details(
             "Newest first. Without a majority, returns what one node has. The role `look` gets no `last`.",
         )
         .for_publish("POST /api/conversations/messages", send)
-        .summary("send_direct_message", "Send a message to a person")
-        .errors(&[409, 507])
+        .summary("send_direct_message", "Send a message to a person or a room")
+        .errors(&[404, 409, 507])
         .for_publish("GET /api/conversations/messages", messages)
-        .summary("read_direct_messages", "Page back through a conversation")
+        .summary(
+            "read_direct_messages",
+            "Page back through a conversation or a room",
+        )
         .details("Oldest first. An empty page means that there is no earlier message.")
         .for_publish("POST /api/conversations/read", mark_read)
-        .summary("mark_read", "Mark a conversation as read")
+        .summary("mark_read", "Mark a conversation or a room as read")
         .errors(&[409])
 }
 
@@ -58,7 +62,10 @@ async fn list(
 #[derive(JsonSchema)]
 struct NewDirectMessage {
     from: String,
-    to: String,
+    /// The other person.
+    to: Option<String>,
+    /// A room of the sender. Give it instead of `to`.
+    room: Option<String>,
     text: String,
     /// A message is stored once per id.
     id: Option<String>,
@@ -72,7 +79,8 @@ struct NewDirectMessage {
 
 from_params!(NewDirectMessage {
     from: checked(check_person) => given,
-    to: checked(check_person) => given,
+    to: checked(check_person),
+    room: checked(check_room),
     text: required_text(),
     id: checked(check_id),
     seen: number(),
@@ -93,7 +101,16 @@ async fn send(
     State(gateway): State<GatewayState>,
     JsonBody(new): JsonBody<NewDirectMessage>,
 ) -> Result<Json<SentDirectMessage>, ApiError> {
-    let message = DirectMessage::new(&new.from, &new.to, &new.text)?;
+    let message = match (&new.to, &new.room) {
+        (Some(to), None) => DirectMessage::new(&new.from, to, &new.text)?,
+        (None, Some(room)) => DirectMessage::in_room(&new.from, room, &new.text)?,
+        (None, None) => {
+            return Err(ApiError::invalid(
+                "`to` is missing. For a room, give `room` instead.",
+            ));
+        }
+        (Some(_), Some(_)) => return Err(ApiError::invalid("Give either `to` or `room`, not both.")),
+    };
     let client = gateway.messages.running_client()?;
     let id = new.id.clone().unwrap_or_else(|| client.make_id());
     let message = message.id(&id).deadline(CHANGE_TIMEOUT).quiet(new.quiet);
@@ -132,7 +149,7 @@ struct DirectMessagesQuery {
     person: Option<String>,
     /// The other person.
     with: Option<String>,
-    /// The conversation's topic, in place of the two people.
+    /// The conversation's topic or a room, in place of the two people.
     topic: Option<String>,
     /// Returns only messages below this offset.
     before: Option<u64>,
@@ -167,7 +184,7 @@ struct NewReadMarker {
     person: String,
     /// The other person.
     with: Option<String>,
-    /// The conversation's topic. Give it instead of the field `with`.
+    /// The conversation's topic, or a room. Give it instead of the field `with`.
     topic: Option<String>,
     /// The last message that was read. The default is the newest one.
     offset: Option<u64>,

@@ -44,6 +44,7 @@ async fn call(
     let arguments = Params::from_json(if body.is_empty() { b"{}" } else { &body }, &keys)?;
     arguments.check_names(&keys, false)?;
     let fill = |part: &str| match part.strip_prefix('{').and_then(|part| part.strip_suffix('}')) {
+        Some(name @ "offset") => arguments.required_number(name).map(|offset| offset.to_string()),
         Some(name) => {
             Params::given(name, arguments.text_that(name, PATH_NAME_RULE)?).map(|text| percent_encode(&text))
         }

@@ -57,7 +57,8 @@ from_params!(PublishRequest {
     sender: text(),
     message_id: text();
     exact = false;
-    seen = None
+    seen = None;
+    in_room = false
 } with IGNORES_UNKNOWN);
 
 async fn publish(

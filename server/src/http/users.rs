@@ -23,7 +23,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[409])
         .for_operate("POST /api/users/erase", erase)
         .summary("erase_conversations", "Delete all conversations of a user")
-        .details("This deletes the messages and read markers of both sides.")
+        .details("This deletes the messages and read markers of both sides. It also takes the user out of all rooms, and drops \
+             the blocks by and against the user.")
         .errors(&[409])
 }
 
@@ -37,6 +38,20 @@ from_params!(NamedUser {
     user: checked(check_person) => given,
 });
 
+#[derive(JsonSchema)]
+struct UserToErase {
+    /// The claim `sub` of the user's tokens.
+    user: String,
+    /// Whether to delete what the user wrote in rooms, too.
+    #[schemars(default)]
+    rooms: bool,
+}
+
+from_params!(UserToErase {
+    user: checked(check_person) => given,
+    rooms: flag(),
+});
+
 #[derive(Serialize, JsonSchema)]
 struct RemovedUser {
     /// The cluster time of the removal, in Unix milliseconds.
@@ -47,6 +62,12 @@ struct RemovedUser {
 struct ErasedConversations {
     /// The number of deleted conversations.
     erased: u64,
+    /// The number of rooms that the user has left.
+    rooms: u64,
+    /// The number of dropped blocks by and against the user.
+    blocks: u64,
+    /// The number of deleted messages in rooms.
+    messages: u64,
 }
 
 impl From<UserError> for ApiError {
@@ -75,12 +96,17 @@ async fn remove(
 
 async fn erase(
     State(gateway): State<GatewayState>,
-    JsonBody(named): JsonBody<NamedUser>,
+    JsonBody(named): JsonBody<UserToErase>,
 ) -> Result<Json<ErasedConversations>, ApiError> {
     let erased = gateway
         .messages
         .running_client()?
-        .erase_conversations(&named.user)
+        .erase_user(&named.user, named.rooms)
         .await?;
-    Ok(Json(ErasedConversations { erased }))
+    Ok(Json(ErasedConversations {
+        erased: erased.conversations,
+        rooms: erased.rooms,
+        blocks: erased.blocks,
+        messages: erased.messages,
+    }))
 }

@@ -56,6 +56,7 @@ fn the_sender_precedes_the_text() {
             message_id: None,
             exact: false,
             seen: None,
+            in_room: false,
         };
         stored_text(&request).map_err(|error| error.http_status())
     };

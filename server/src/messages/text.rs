@@ -3,7 +3,7 @@
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{DirectMessage, Publish, RecordLine};
 use wiber_protocol::{
-    chat_op::HEADER_QUIET,
+    chat_op::{HEADER_DELETED, HEADER_QUIET},
     conversation::{HEADER_SENDER, people_of, side_of},
 };
 
@@ -25,11 +25,14 @@ pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -
     }
 }
 
-/// Returns the message of a request, if `convo` is a conversation of its sender.
+/// Returns the message of a request from a messenger, if `convo` is a room or a conversation of its sender.
 pub(super) fn direct_message(convo: &str, request: &PublishRequest) -> Option<DirectMessage> {
-    let from = sender(request)?;
+    let (from, text) = (sender(request)?, request.message.replace("\r\n", "\n"));
+    if request.in_room {
+        return DirectMessage::in_room(from, convo, &text).ok();
+    }
     let to = &people_of(convo)?[1 - side_of(convo, from)?];
-    let message = DirectMessage::new(from, to, &request.message.replace("\r\n", "\n")).ok()?;
+    let message = request.seen.and(DirectMessage::new(from, to, &text).ok())?;
     Some(message.in_topic(convo))
 }
 
@@ -72,6 +75,10 @@ pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
         sender: record.headers.get(HEADER_SENDER).cloned(),
         binary_bytes: binary_bytes(&record),
         quiet: record.headers.contains_key(HEADER_QUIET),
+        deletes: record
+            .headers
+            .get(HEADER_DELETED)
+            .and_then(|offset| offset.parse().ok()),
         kind: kind.to_owned(),
         offset: record.offset,
         timestamp,

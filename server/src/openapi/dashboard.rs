@@ -87,6 +87,7 @@ pub(super) fn functions() -> Routes<GatewayState> {
             message_id: "A message is stored once per id.",
             exact: "If true, the message may have several lines and keeps its white space.",
             seen: "In a conversation of the sender, the newest offset that the sender had read when writing.",
+            in_room: "If true, `convo` is a room, and the sender must be a participant.",
         }))
         .errors(&[409, 507])
         .server_fn::<api::ReadHistory>(Publish, "Read a conversation")

@@ -44,6 +44,21 @@ pub(super) fn path_variable(path: &str, name: &str, generator: &mut SchemaGenera
     let (schema, example, description) = match name {
         "topic" => (topic, "lobby", "The name of the topic."),
         "convo" => (topic, "lobby", "The topic of the conversation."),
+        "room" => (
+            topic,
+            "order.42",
+            "The name of the room, which is also its topic.",
+        ),
+        "user" => (
+            String::json_schema(generator),
+            "ada",
+            "The claim `sub` of the user's tokens.",
+        ),
+        "other" => (String::json_schema(generator), "bob", "The user who is blocked."),
+        "offset" => {
+            let (schema, description) = (u64::json_schema(generator), "The offset of the message.");
+            return json!({"name": name, "in": "path", "required": true, "description": description, "schema": schema, "example": 1});
+        }
         "pattern" => (
             topic,
             "orders.*",

@@ -14,7 +14,7 @@ use super::from_params;
 pub(crate) struct ConversationsQuery {
     /// Whose conversations to list. Required.
     person: String,
-    /// Lists only this conversation.
+    /// Lists only this conversation or room.
     topic: Option<String>,
     /// The `next_after` of the previous page.
     after: Option<String>,
@@ -34,6 +34,7 @@ impl From<ConversationsQuery> for ConversationQuery {
     fn from(asked: ConversationsQuery) -> Self {
         let mut query = Self::new(asked.person);
         (query.topic, query.after, query.limit) = (asked.topic, asked.after, asked.limit);
+        query.rooms = true;
         query
     }
 }

@@ -28,12 +28,12 @@ impl ErrorKind {
         kind(
             403,
             "forbidden",
-            "The request is not allowed for this role, site or node.",
+            "The request is not allowed for this role, site or node. If the sender of a message is blocked or may not write in the room, the code is `not_permitted`.",
         ),
         kind(
             404,
             "not_found",
-            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_job`, `no_join`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter` and `not_delayed`.",
+            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_job`, `no_join`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter`, `not_delayed`, `not_a_room` and `no_such_message`.",
         ),
         kind(405, "method_not_allowed", "The path does not accept this method."),
         kind(
@@ -41,7 +41,8 @@ impl ErrorKind {
             "conflict",
             "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, `unknown_seen`, \
              `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied`, `other_reader`, `not_delivered`, \
-             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled` and `too_many_marks`.",
+             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled`, `too_many_marks`, \
+             `cannot_be_room`, `too_many_participants`, `too_many_rooms`, `too_many_blocks`, `too_many_rows` and `not_stored`.",
         ),
         kind(410, "offset_out_of_range", "This offset was deleted."),
         kind(413, "too_large", "The message or the request is too large."),

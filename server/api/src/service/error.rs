@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub enum ServiceError {
     /// 404: the configuration has no node with this name.
     UnknownNode(String),
-    /// 403: the node was not started with the option that permits this operation.
+    /// 403: the node was not started with the option that permits this operation, or the sender may not write there.
     Forbidden(String),
     /// 400: the action is impossible, for example because the node is not running or runs on another machine.
     WrongState(String),

@@ -24,6 +24,9 @@ pub struct PublishRequest {
     /// The newest offset that the sender had read when writing. Only the dashboard sets this.
     #[serde(skip)]
     pub seen: Option<u64>,
+    /// Sends the message as a participant of a room. Only the dashboard sets this.
+    #[serde(skip)]
+    pub in_room: bool,
 }
 
 /// The answer to [`PublishRequest`].
@@ -63,6 +66,10 @@ pub struct MessageView {
     /// Only present for a quiet message, which is never unread.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub quiet: bool,
+    /// Only present for the notice of a deletion: the offset of the deleted message. Drop that message, and do not show
+    /// the notice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletes: Option<u64>,
 }
 
 /// The newest messages of a conversation, and whether they come from a strong or a local read.
