@@ -28,6 +28,7 @@ use crate::{
     reply::ReplyOptions,
     request::RequestOptions,
     restore::RestoreOptions,
+    rooms::RoomsOptions,
     schedules::SchedulesOptions,
     status::StatusOptions,
     sub::SubOptions,
@@ -67,11 +68,13 @@ pub(crate) enum Command {
     Sub(SubOptions),
     /// Print the newest records of a topic, or the records from an offset or a time on
     History(HistoryOptions),
-    /// Send and read direct messages, or list a person's conversations
+    /// Send, read and delete direct messages, or list a person's conversations
     Dm(DmOptions),
+    /// List the rooms, add or remove participants, or send, read and delete a room's messages
+    Rooms(RoomsOptions),
     /// Print a token with which a user of an application connects
     Token(TokenOptions),
-    /// Remove a user of an application, or erase that user's conversations
+    /// Remove, block or erase a user of an application
     Users(UsersOptions),
     /// Print a topic or a pattern of topics as JSON lines, with their settings
     Export(ExportOptions),

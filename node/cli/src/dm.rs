@@ -1,11 +1,14 @@
-//! `wiber dm`: direct messages between two people.
+//! `wiber dm`: direct messages between two people. `wiber rooms` sends, reads and deletes in the same way.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wiber_client::{
     Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
 };
-use wiber_protocol::conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of};
+use wiber_protocol::{
+    chat_op::{HEADER_DELETED, HEADER_QUIET},
+    conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of},
+};
 
 use crate::{
     exit::usage_error,
@@ -39,19 +42,10 @@ enum Action {
     Send {
         #[command(flatten)]
         pair: Pair,
-        /// The message
-        text: String,
-        /// Store the message once, however often it is sent with this id within ten minutes, or at any time with --seen
-        #[arg(long, value_parser = topic::id)]
-        id: Option<String>,
-        /// The newest offset that the sender had read when writing. Later messages stay unread
-        #[arg(long, value_name = "OFFSET")]
-        seen: Option<u64>,
-        /// Store a message that is never unread and never the last line of the list
-        #[arg(long)]
-        quiet: bool,
+        #[command(flatten)]
+        message: Message,
     },
-    /// List a person's conversations, newest first, with their unread counts
+    /// List a person's conversations and rooms, newest first, with their unread counts
     #[command(after_help = exit_codes!("if a node answered", "if none did"))]
     List {
         /// Whose conversations to list
@@ -63,16 +57,49 @@ enum Action {
     Read {
         #[command(flatten)]
         pair: Pair,
-        /// How many messages to print
-        #[arg(long, short = 'n', default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-        last: u64,
-        /// Print only messages below this offset
-        #[arg(long, value_name = "OFFSET")]
-        before: Option<u64>,
-        /// Do not move the read marker
-        #[arg(long)]
-        peek: bool,
+        #[command(flatten)]
+        reading: Reading,
     },
+    /// Delete one message of a conversation for both people
+    #[command(after_help = exit_codes!("if the message is deleted", "if not, or if the result is unknown"))]
+    Delete {
+        /// One of the two people
+        #[arg(value_parser = parse_person)]
+        person: String,
+        /// The other person
+        #[arg(value_parser = parse_person)]
+        other: String,
+        /// The offset of the message, as `wiber dm read` prints it
+        offset: u64,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Message {
+    /// The message
+    pub(crate) text: String,
+    /// Store the message once, however often it is sent with this id within ten minutes, or at any time with --seen
+    #[arg(long, value_parser = topic::id)]
+    id: Option<String>,
+    /// The newest offset that the sender had read when writing. Later messages stay unread
+    #[arg(long, value_name = "OFFSET")]
+    seen: Option<u64>,
+    /// Store a message that is never unread and never the last line of the list
+    #[arg(long)]
+    quiet: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Reading {
+    /// How many messages to print
+    #[arg(long, short = 'n', default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    last: u64,
+    /// Print only messages below this offset
+    #[arg(long, value_name = "OFFSET")]
+    before: Option<u64>,
+    /// Do not move the read marker
+    #[arg(long)]
+    peek: bool,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -103,8 +130,13 @@ const CONVERSATIONS: Listing<Conversation> = Listing {
             .last
             .as_ref()
             .map(|last| message_line(last.sender.as_deref(), last.text.as_deref()));
+        let with = match conversation.participants {
+            Some(count) => format!("(room of {count})"),
+            None if conversation.blocked => format!("{} (blocked)", conversation.with),
+            None => conversation.with.clone(),
+        };
         vec![
-            Cell::from_untrusted_text(&conversation.with),
+            Cell::from_untrusted_text(&with),
             Cell::new(conversation.unread.to_string()),
             Cell::from_untrusted_text(&conversation.topic),
             Cell::value_or_dash(last, |line| line),
@@ -129,53 +161,47 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.action {
-            Action::Send {
-                pair,
-                text,
-                id,
-                seen,
-                quiet,
-            } => {
-                let message = DirectMessage::new(&pair.person, &pair.other, text).map_err(wrong)?;
-                let message = seen
-                    .iter()
-                    .copied()
-                    .fold(message.quiet(*quiet), DirectMessage::seen);
-                send(
-                    &client,
-                    message,
-                    &id.clone().unwrap_or_else(|| client.make_id()),
-                    json,
-                )
-                .await
+            Action::Send { pair, message } => {
+                let new = DirectMessage::new(&pair.person, &pair.other, &message.text).map_err(wrong)?;
+                message.send(&client, new, json).await
             }
             Action::List { person } => list(&client, person, consistency, json).await,
-            Action::Read {
-                pair,
-                last,
-                before,
-                peek,
-            } => {
+            Action::Read { pair, reading } => {
                 let topic = topic_of(&pair.person, &pair.other).map_err(wrong)?;
-                let read = before.iter().copied().fold(
-                    Read::new(&topic, ReadFrom::Last)
-                        .limit(*last)
-                        .consistency(consistency),
-                    Read::before,
-                );
-                if let Some(offset) = print(&client, &read, json)
-                    .await?
-                    .filter(|_| !peek && !options.local)
-                {
-                    client
-                        .mark_read(&topic, &pair.person, offset)
-                        .await
-                        .map_err(mark_read_error)?;
-                }
-                Ok(())
+                let reader = Some(&*pair.person).filter(|_| !options.local);
+                reading.print(&client, &topic, reader, consistency, json).await
             }
+            Action::Delete {
+                person,
+                other,
+                offset,
+            } => delete(&client, &topic_of(person, other).map_err(wrong)?, *offset, json).await,
         }
     })
+}
+
+impl Reading {
+    /// Prints the newest messages of `topic`, and marks them as read by `reader`.
+    pub(crate) async fn print(
+        &self,
+        client: &Client,
+        topic: &str,
+        reader: Option<&str>,
+        consistency: Consistency,
+        json: bool,
+    ) -> anyhow::Result<()> {
+        let read = Read::new(topic, ReadFrom::Last)
+            .limit(self.last)
+            .consistency(consistency);
+        let printed = print(client, &self.before.into_iter().fold(read, Read::before), json).await?;
+        if let Some((offset, reader)) = printed.zip(reader).filter(|_| !self.peek) {
+            client
+                .mark_read(topic, reader, offset)
+                .await
+                .map_err(mark_read_error)?;
+        }
+        Ok(())
+    }
 }
 
 fn mark_read_error(error: ReadError) -> anyhow::Error {
@@ -185,27 +211,58 @@ fn mark_read_error(error: ReadError) -> anyhow::Error {
     };
     let reason = reason
         .trim_start_matches("ERR ")
+        .trim_start_matches("usage: ")
         .trim_start_matches("not_marked ");
     anyhow::anyhow!("the messages were not marked as read: {reason}")
 }
 
-async fn send(client: &Client, message: DirectMessage, id: &str, json: bool) -> anyhow::Result<()> {
-    let message = message.id(id);
-    let sent = client.send_direct(&message).await.map_err(|error| match error {
-        wiber_client::PublishError::Unknown(_) => anyhow::anyhow!("{error}; send it again with --id {id}"),
-        error => error.into(),
-    })?;
-    let (topic, offset) = (message.topic(), sent.offset.unwrap_or_default());
-    let state = if sent.duplicate { "duplicate" } else { "published" };
-    if json {
-        return print_json(&json!({"state": state, "topic": topic, "id": id, "offset": offset}));
+impl Message {
+    /// Sends `message` with these options.
+    pub(crate) async fn send(
+        &self,
+        client: &Client,
+        message: DirectMessage,
+        json: bool,
+    ) -> anyhow::Result<()> {
+        let id = self.id.clone().unwrap_or_else(|| client.make_id());
+        let message = self
+            .seen
+            .into_iter()
+            .fold(message.id(&id).quiet(self.quiet), DirectMessage::seen);
+        let sent = client.send_direct(&message).await.map_err(|error| match error {
+            wiber_client::PublishError::Unknown(_) => {
+                anyhow::anyhow!("{error}; send it again with --id {id}")
+            }
+            error => error.into(),
+        })?;
+        let (topic, offset) = (message.topic(), sent.offset.unwrap_or_default());
+        let state = if sent.duplicate { "duplicate" } else { "published" };
+        if json {
+            return print_json(&json!({"state": state, "topic": topic, "id": id, "offset": offset}));
+        }
+        output::print(&format!("{state} in {topic} at offset {offset}\n")).map(drop)
     }
-    output::print(&format!("{state} in {topic} at offset {offset}\n")).map(drop)
+}
+
+pub(crate) async fn delete(client: &Client, topic: &str, offset: u64, json: bool) -> anyhow::Result<()> {
+    let changed = client.delete_message(topic, offset).await?;
+    if json {
+        return print_json(&json!({"topic": topic, "offset": offset, "changed": changed}));
+    }
+    let done = if changed {
+        format!("deleted offset {offset} of {topic}")
+    } else {
+        format!("offset {offset} of {topic} was deleted already")
+    };
+    output::print(&format!(
+        "{done}; `wiber clean` erases deleted data from the disks\n"
+    ))
+    .map(drop)
 }
 
 async fn list(client: &Client, person: &str, consistency: Consistency, json: bool) -> anyhow::Result<()> {
     let (mut query, mut has_ended) = (ConversationQuery::new(person), false);
-    (query.limit, query.consistency) = (MAX_CONVERSATIONS, consistency);
+    (query.limit, query.consistency, query.rooms) = (MAX_CONVERSATIONS, consistency, true);
     let next = async || {
         if has_ended {
             return Ok(None);
@@ -228,18 +285,25 @@ async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Optio
             record.corrected_us / 1_000,
             record.data.is_none().then_some(text),
         );
+        let deletes = record
+            .headers
+            .get(HEADER_DELETED)
+            .and_then(|target| target.parse::<u64>().ok());
+        let line = deletes.map_or_else(
+            || message_line(sender, text),
+            |target| format!("(message {target} was deleted)"),
+        );
         if json {
             let mut message =
                 json!({"offset": offset, "id": record.id, "sender": sender, "text": text, "at_ms": at_ms});
-            if record.headers.contains_key(wiber_protocol::chat_op::HEADER_QUIET) {
+            if record.headers.contains_key(HEADER_QUIET) {
                 message["quiet"] = true.into();
             }
+            if let Some(target) = deletes {
+                message["deletes"] = target.into();
+            }
             print_json(&message)?;
-        } else if !output::print(&format!(
-            "{offset} {} {}\n",
-            zoned_time(at_ms),
-            message_line(sender, text)
-        ))? {
+        } else if !output::print(&format!("{offset} {} {line}\n", zoned_time(at_ms)))? {
             break;
         }
         printed = Some(offset);

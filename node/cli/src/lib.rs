@@ -40,6 +40,7 @@ mod reload;
 mod reply;
 mod request;
 mod restore;
+mod rooms;
 mod runtime;
 mod schedules;
 mod screen;
@@ -77,6 +78,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),
         cli::Command::Dm(options) => dm::run(&options),
+        cli::Command::Rooms(options) => rooms::run(&options),
         cli::Command::Token(options) => token::run(&options),
         cli::Command::Users(options) => users::run(&options),
         cli::Command::Status(options) => status::run(&options),

@@ -21,7 +21,7 @@ const SECRET_FILE: &str = "app.secret";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
-    "Examples:\n  wiber token ada\n  wiber token ada --ttl 5m --claims '{\"caps\":[{\"channels\":[\"lobby\"],\"allow\":[\"sub\"]}]}'\n\n",
+    "Examples:\n  wiber token ada\n  wiber token ada --calls block,unblock,delete\n  wiber token ada --ttl 5m --claims '{\"caps\":[{\"channels\":[\"lobby\"],\"allow\":[\"sub\"]}]}'\n\n",
     exit_codes!("if the token was printed", "if not")
 ))]
 pub(crate) struct TokenOptions {
@@ -31,6 +31,9 @@ pub(crate) struct TokenOptions {
     /// How long the token is valid
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
     ttl: Duration,
+    /// The calls that the user may make besides the ordinary ones, with commas
+    #[arg(long, value_name = "CALLS", value_delimiter = ',', value_parser = ["participants", "leave", "block", "unblock", "delete"])]
+    calls: Vec<String>,
     /// Further claims, as a JSON object
     #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Map<String, Value>>(text))]
     claims: Option<Map<String, Value>>,
@@ -95,6 +98,9 @@ pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
         chrono::Utc::now().timestamp(),
     );
     claims.insert("sub".into(), options.user.as_str().into());
+    if !options.calls.is_empty() {
+        claims.insert("calls".into(), options.calls.clone().into());
+    }
     claims.entry("iat").or_insert(now_s.into());
     claims
         .entry("exp")

@@ -89,6 +89,9 @@ struct GatewayArgs {
     /// Let users recover a channel's past only if they have the right to its history
     #[arg(long)]
     app_recovery_needs_history: bool,
+    /// Add a job to this queue for each message of a conversation or a room
+    #[arg(long, value_name = "NAME")]
+    app_queue: Option<OsString>,
     /// The format of the logs: text or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<OsString>,
@@ -119,6 +122,7 @@ impl GatewayArgs {
             ("--tls-cert", &self.tls_cert),
             ("--tls-key", &self.tls_key),
             ("--log-format", &self.log_format),
+            ("--app-queue", &self.app_queue),
             ("--app-port", &self.app_port.map(|port| port.to_string().into())),
             ("--app-secret-file", &self.app_secret(data_root)?.map(Into::into)),
         ] {

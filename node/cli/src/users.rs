@@ -1,7 +1,8 @@
-//! `wiber users`: removes a user of an application, or erases that user's conversations.
+//! `wiber users`: removes, blocks or erases a user of an application.
 
 use clap::{Args, Subcommand};
 use wiber_api::words::count_with_noun;
+use wiber_client::ErasedUser;
 
 use crate::{dm::parse_person, exit::usage_error, exit_codes, nodes::NodesOptions, output, runtime, topic};
 
@@ -23,22 +24,52 @@ enum Action {
         #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
         user: String,
     },
-    /// Delete all conversations of a user, with the messages and read markers of both sides
+    /// Keep OTHER from writing to NAME in their conversation. Rooms are not affected
+    #[command(after_help = exit_codes!("if the block is stored", "if not, or if the result is unknown"))]
+    Block(Block),
+    /// Let OTHER write to NAME again
+    #[command(after_help = exit_codes!("if there is no such block any more", "if not, or if the result is unknown"))]
+    Unblock(Block),
+    /// Delete all conversations of a user, with the messages of both sides; take the user out of all rooms and blocks
     #[command(after_help = exit_codes!("if all are deleted", "if some may be left"))]
     Erase {
         /// Whose conversations to delete
         #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
         user: String,
+        /// Also delete what the user wrote in rooms
+        #[arg(long)]
+        rooms: bool,
         /// Confirm the deletion
         #[arg(long)]
         yes: bool,
     },
 }
 
+#[derive(Clone, Debug, Args)]
+struct Block {
+    /// The user who blocks
+    #[arg(value_parser = parse_person)]
+    name: String,
+    /// The user who is blocked
+    #[arg(value_parser = parse_person)]
+    other: String,
+}
+
 pub(crate) fn run(options: &UsersOptions) -> anyhow::Result<()> {
-    if let Action::Erase { user, yes: false } = &options.action {
+    if let Action::Erase {
+        user,
+        rooms,
+        yes: false,
+    } = &options.action
+    {
+        let (deleted, kept) = if *rooms {
+            (" and all their messages in rooms", "")
+        } else {
+            ("", "; their messages in rooms stay, unless you add --rooms")
+        };
         return Err(usage_error(format!(
-            "this deletes all conversations of {user} for ever; add --yes to confirm"
+            "this deletes all conversations of {user}{deleted} for ever, takes them out of all rooms, and drops the \
+             blocks by and against them{kept}; add --yes to confirm"
         ))
         .into());
     }
@@ -50,15 +81,57 @@ pub(crate) fn run(options: &UsersOptions) -> anyhow::Result<()> {
                 client.remove_user(user).await?;
                 format!("removed {user}: only tokens that are signed from now on are valid\n")
             }
-            Action::Erase { user, .. } => {
-                let erased = count_with_noun(
-                    client.erase_conversations(user).await?,
-                    "conversation",
-                    "conversations",
-                );
-                format!("deleted {erased} of {user}; `wiber clean` erases deleted data from the disks\n")
+            Action::Block(Block { name, other }) => {
+                let state = if client.block(name, other).await? {
+                    "now"
+                } else {
+                    "already"
+                };
+                format!("{name} {state} blocks {other}\n")
+            }
+            Action::Unblock(Block { name, other }) => {
+                let state = if client.unblock(name, other).await? {
+                    "no longer blocks"
+                } else {
+                    "did not block"
+                };
+                format!("{name} {state} {other}\n")
+            }
+            Action::Erase { user, rooms, .. } => {
+                erasure_text(user, client.erase_user(user, *rooms).await?, *rooms)
             }
         };
         output::print(&done).map(drop)
     })
+}
+
+fn erasure_text(user: &str, erased: ErasedUser, in_rooms: bool) -> String {
+    let mut deleted = count_with_noun(erased.conversations, "conversation", "conversations");
+    if in_rooms {
+        deleted = format!(
+            "{deleted} and {}",
+            count_with_noun(erased.messages, "room message", "room messages")
+        );
+    }
+    let mut lines = vec![format!(
+        "deleted {deleted} of {user}; `wiber clean` erases deleted data from the disks\n"
+    )];
+    if erased.rooms > 0 {
+        let kept = if in_rooms {
+            ""
+        } else {
+            "; their messages there stay until you repeat the command with --rooms"
+        };
+        lines.push(format!(
+            "took {user} out of {}{kept}\n",
+            count_with_noun(erased.rooms, "room", "rooms")
+        ));
+    }
+    if erased.blocks > 0 {
+        lines.push(format!(
+            "dropped {} by or against {user}\n",
+            count_with_noun(erased.blocks, "block", "blocks")
+        ));
+    }
+    lines.concat()
 }

@@ -7,8 +7,11 @@ use clap::Args;
 use serde::Serialize;
 use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
+    chat_op::HEADER_DELETED,
     config::NodeSpec,
     line::{check_headers, check_key},
+    pattern::Pattern,
+    rooms::MAX_PAGE,
     settings::Retention,
 };
 
@@ -64,6 +67,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
                 print_lines(&[ExportBoundary::Start])?;
                 // Ignore an error: an older node cannot list queues. The warning then lacks the number of jobs.
                 queues = client.queues().await.unwrap_or_default();
+                warn_of_rooms(&client, pattern).await;
             }
             warn_of_jobs(topic, &queues);
             let mut progress = if std::io::stdout().is_terminal() {
@@ -85,6 +89,23 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         "the export is incomplete; `wiber backup` copies everything"
     );
     print_lines(&[ExportBoundary::End { records }])
+}
+
+/// Warns once if the export has a room. Ignores errors, because an older node cannot list rooms.
+async fn warn_of_rooms(client: &Client, pattern: &str) -> Option<()> {
+    let (pattern, mut after) = (Pattern::new(pattern).ok()?, None::<String>);
+    loop {
+        let page = client.rooms(after.as_deref(), MAX_PAGE).await.ok()?;
+        if let Some(first) = page.rooms.iter().find(|each| pattern.matches(&each.room)) {
+            warn(&format!(
+                "{} is a room, and an export leaves out the participants of all rooms. Add them with `wiber rooms add` \
+                 before the import, because tokens can open a topic that is no room; `wiber backup` keeps them",
+                first.room
+            ));
+            return Some(());
+        }
+        after = Some(page.next_after?);
+    }
 }
 
 /// Warns about the jobs that an import would run again, because each imported record becomes a new job.
@@ -154,7 +175,7 @@ async fn export_topic(
         let read = Read::new(name, ReadFrom::Offset(next))
             .limit(u64::MAX)
             .consistency(Consistency::Strong);
-        let page = match client.read_page_detailed(&read).await {
+        let mut page = match client.read_page_detailed(&read).await {
             Err(ReadError::OffsetOutOfRange { start, .. }) if start > next => {
                 if count > 0 {
                     problems
@@ -177,6 +198,9 @@ async fn export_topic(
             page.next_offset,
             end.filter(|_| !replaces).or(Some(page.high_watermark)),
         );
+        // An import gives the records new offsets, so the notice of a deletion would name another message.
+        page.records
+            .retain(|record| !record.headers.contains_key(HEADER_DELETED));
         for record in &page.records {
             if let Some(problem) = import_problem(record) {
                 problems.entry(problem).or_insert(record.offset);

@@ -130,12 +130,24 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         rights_warnings(&export, olds, news)?
     ))?;
     warn_of_losses(&export);
-    for name in olds.iter().filter(|name| people_of(name).is_some()) {
-        warn(&format!(
-            "{name} is a conversation: if one of its users was erased since the backup, delete the restored topic again"
-        ));
-    }
+    warn_of_chats(export.state(), olds, news);
     Ok(())
+}
+
+fn warn_of_chats(backup: &State, olds: &[String], news: &[String]) {
+    for (old, new) in olds.iter().zip(news) {
+        if people_of(old).is_some() {
+            warn(&format!(
+                "{old} is a conversation: messages that were deleted since the backup are back. If one of its users was \
+                 erased since the backup, delete the restored topic again"
+            ));
+        } else if backup.rooms.is_room(old) {
+            warn(&format!(
+                "{old} is a room: messages that were deleted or erased since the backup are back, and its participants \
+                 are not restored. Add them with `wiber rooms add {new}`; tokens can open a topic that is no room"
+            ));
+        }
+    }
 }
 
 /// Tries to abort a restore. Returns true if it was too late, because the restore had already completed.
