@@ -284,6 +284,23 @@ counts! {
     ChatListed "chat: list follows from the log",
     ChatAdopted "chat: marker of format 6 moved into its row",
     ChatDeleted "chat: conversation deleted",
+    RoomsSent "rooms: message is at its acknowledged offset",
+    RoomsDenied "rooms: refused person lacks the right",
+    RoomsRefusedByLog "rooms: message refused after its node had accepted it",
+    RoomsChanged "rooms: participant or block changed",
+    RoomsDeleted "rooms: message deleted",
+    RoomsDeletedRepeat "rooms: late repeat of a deleted message stores nothing",
+    RoomsErased "rooms: person erased",
+    RoomsEmptiedInSteps "rooms: room deleted in several entries",
+    RoomsHistory "rooms: history follows from the log",
+    RoomsListed "rooms: list follows from the log",
+    RoomsDelivered "rooms: record is delivered in its reader's time",
+    RoomsHeld "rooms: record waits for the news",
+    RoomsRecovered "rooms: device recovers missed records",
+    RoomsDeviceSettled "rooms: device ends with the stored messages",
+    RoomsNews "rooms: news are told in their reader's time",
+    RoomsJob "rooms: first job of a message",
+    RoomsSecondJobRefused "rooms: second job of a message refused",
     GatewayRecord "gateway: record is the next one of its reader",
     GatewayNews "gateway: news name the next message",
     GatewayOlderPage "gateway: older page continues the newer one",
@@ -337,7 +354,7 @@ impl Counters {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())
             .filter(|text| {
-                ["steps", "pairs", "chat", "gateway"]
+                ["steps", "pairs", "chat", "gateway", "rooms"]
                     .into_iter()
                     .find(|name| text.starts_with(name))
                     == scenario

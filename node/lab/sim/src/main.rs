@@ -55,6 +55,9 @@ struct Args {
     /// Let a gateway follow conversations through long cuts and slow links, instead of running the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs", "chat"])]
     gateway: bool,
+    /// Let people talk in rooms, block and delete, instead of running the other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs", "chat", "gateway"])]
+    rooms: bool,
     /// Break this guarantee on purpose, to confirm that a check fails. Some of these bugs show up only in a specific
     /// scenario or test
     #[arg(long, value_parser = wiber_sim::mutants::parser())]
@@ -89,6 +92,7 @@ impl Args {
             _ if self.pairs => " --pairs",
             _ if self.chat => " --chat",
             _ if self.gateway => " --gateway",
+            _ if self.rooms => " --rooms",
             _ => "",
         }
     }
@@ -107,6 +111,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::chat(plan)
     } else if args.gateway {
         run::gateway(plan)
+    } else if args.rooms {
+        run::rooms(plan)
     } else if args.pairs {
         run::pairs(plan)
     } else if args.restore_queue {

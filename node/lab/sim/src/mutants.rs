@@ -16,10 +16,11 @@ use crate::{
 };
 
 /// The invariants whose violation the simulated clients can expose. The tests of `wiber-state` cover all invariants.
-const INVARIANTS: [(&str, Invariant); 3] = [
+const INVARIANTS: [(&str, Invariant); 4] = [
     ("cards-miscounted", Invariant::Cards),
     ("key-stays-locked", Invariant::Locks),
     ("record-not-scheduled", Invariant::Schedules),
+    ("participants-miscounted", Invariant::Rooms),
 ];
 
 /// Returns the parser of `--broken`.
@@ -202,6 +203,23 @@ fn exposing_chat_faults(mutant: Mutant) -> Option<&'static [Fault]> {
     })
 }
 
+/// Returns the faults that reveal a mutant of rooms.
+fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
+    Some(match mutant {
+        Mutant::RightCheckedOnlyByNode
+        | Mutant::HistoryIgnoresJoining
+        | Mutant::DeliveryOvertakesRemoval
+        | Mutant::DeletionOnlyAnnounced
+        | Mutant::RepeatRevivesDeleted
+        | Mutant::AnnouncedTwice
+        | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],
+        Mutant::LeavingNotSaved | Mutant::DeletionNotSaved | Mutant::AnnouncementSkipsMessages => {
+            &[Fault::Crash]
+        }
+        _ => return None,
+    })
+}
+
 /// Chooses settings that exercise the guarantee that `mutant` breaks, so that one of the first seeds detects the bug.
 pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) {
     if let Some(pairs) = exposing_pairs(mutant).filter(|_| !settings.pairs.is_empty()) {
@@ -210,7 +228,10 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         (settings.faults, settings.nodes) = (vec![Fault::Reset], 3);
         return;
     }
-    let of_chat = exposing_chat_faults(mutant).map(|faults| (faults, 1_500));
+    let of_rooms = exposing_room_faults(mutant);
+    let of_chat = exposing_chat_faults(mutant)
+        .or(of_rooms)
+        .map(|faults| (faults, 1_500));
     let Some((faults, fault_pause_ms)) = exposing_faults(mutant).or(of_chat) else {
         return;
     };
@@ -225,6 +246,7 @@ pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) 
         steps: None,
         chat: None,
         has_gateway: false,
+        has_rooms: of_rooms.is_some(),
         pairs: Vec::new(),
         max_ended_jobs: LimitsEntry::default().max_ended_jobs,
         nodes: 3,

@@ -41,6 +41,8 @@ pub const MIN_OPERATIONS: u64 = 500;
 const FAULT_PHASE_DURATION: Duration = Duration::from_secs(10);
 /// How long healthy machines may take to form a cluster.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// One of this many seeds of [`run`] simulates [`rooms`].
+const SEEDS_PER_ROOMS: u64 = 12;
 
 /// The settings of a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +86,9 @@ pub fn catch_panics() {
 
 /// Simulates a cluster with clients and faults, and checks its guarantees.
 pub fn run(plan: Plan) -> Outcome {
+    if plan.seed % SEEDS_PER_ROOMS == SEEDS_PER_ROOMS - 1 && plan.broken.is_none() {
+        return rooms(plan);
+    }
     run_in(plan, async |world| run_full_simulation(world).await)
 }
 
@@ -116,6 +121,15 @@ pub fn chat(plan: Plan) -> Outcome {
 pub fn gateway(plan: Plan) -> Outcome {
     in_own_thread(move || {
         run_with(Settings::with_gateway(plan.seed), plan, async |world| {
+            run_full_simulation(world).await;
+        })
+    })
+}
+
+/// Like [`run`], with rooms, blocks, deleted messages, two gateways, and a job for each message.
+pub fn rooms(plan: Plan) -> Outcome {
+    in_own_thread(move || {
+        run_with(Settings::with_rooms(plan.seed), plan, async |world| {
             run_full_simulation(world).await;
         })
     })
@@ -365,6 +379,7 @@ async fn run_full_simulation(world: &World) {
         _ if world.settings().tasks.is_some() => Clients::start_tasks(&cluster),
         _ if !world.settings().pairs.is_empty() => Clients::start_pairs(&cluster),
         _ if world.settings().steps.is_some() => Clients::start_steps(&cluster),
+        _ if world.settings().has_rooms => Clients::start_rooms(&cluster),
         _ if world.settings().chat.is_some() => Clients::start_chat(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),

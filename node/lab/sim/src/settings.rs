@@ -93,6 +93,8 @@ pub(crate) struct Settings {
     pub chat: Option<Sweeps>,
     /// Whether a gateway follows these people's conversations.
     pub has_gateway: bool,
+    /// Whether these people have rooms, blocks and devices instead.
+    pub has_rooms: bool,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of log cleaning, which copies records that are still needed out of old
     /// entries.
@@ -196,6 +198,16 @@ impl Settings {
         settings.fault_pause_ms *= 4;
         settings.has_gateway = true;
         settings
+    }
+
+    /// Returns the settings of a simulation with `--rooms`.
+    pub(crate) fn with_rooms(seed: u64) -> Self {
+        Self {
+            has_rooms: true,
+            first_log_format: NEWEST_LOG_FORMAT,
+            switches_after: None,
+            ..Self::with_chat(seed)
+        }
     }
 
     pub(crate) fn use_chat(&mut self, sweeps: Sweeps) {
@@ -316,6 +328,7 @@ impl Settings {
             steps: None,
             chat: None,
             has_gateway: false,
+            has_rooms: false,
             pairs: Vec::new(),
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),

@@ -30,6 +30,11 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
 
 /// Where the people of `--chat` talk. One of them also writes to herself.
 pub(crate) const CONVERSATIONS: [&str; 4] = ["dm:eve:max", "dm:eve:zoe", "dm:max:zoe", "dm:eve:eve"];
+/// The people of `--rooms`, and their conversations and rooms. Both lists are sorted.
+pub(crate) const PEOPLE: [&str; 4] = ["ann", "ben", "cem", "dia"];
+pub(crate) const CHANNELS: [&str; 5] = ["dm:ann:ben", "dm:ann:cem", "room.a", "room.b", "room.late"];
+/// The queue that gets a job for each message in these channels.
+pub(crate) const APP_QUEUE: &str = "heard";
 
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;

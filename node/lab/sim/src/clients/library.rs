@@ -16,6 +16,7 @@ mod publisher;
 mod queues;
 mod reader;
 mod request;
+mod rooms;
 mod schedules;
 mod steps;
 mod subscriber;
@@ -102,6 +103,16 @@ impl Clients {
         let clients = Self::without_tasks(cluster, 0);
         clients.winding_down.store(true, Relaxed);
         clients.library_client("steady", 0)
+    }
+
+    /// Returns a client for each node that reaches only that node.
+    fn pinned_clients(&self) -> Vec<Client> {
+        let pinned = self.cluster.hosts.iter().map(|host| {
+            let mut outside = SimulatedOutside::new(self, self.dice("pinned", host.index as u64));
+            outside.only_host = Some(host.index);
+            Client::within(Arc::new(outside), &host.config, ClientOptions::default())
+        });
+        pinned.collect()
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {

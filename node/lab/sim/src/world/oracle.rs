@@ -11,6 +11,7 @@ mod log;
 mod matching;
 mod nats;
 mod revocations;
+pub(crate) mod rooms;
 mod schedules;
 pub(crate) mod shop;
 mod short;
@@ -141,6 +142,7 @@ struct Inner {
     tasks: tasks::Tasks,
     steps: steps::StepOracle,
     chat: chat::Chat,
+    rooms: rooms::Rooms,
     window: Window,
     /// The `id_expired` answers that the oracle has not confirmed yet. Each item is the client that got the answer, the
     /// topic and the id.

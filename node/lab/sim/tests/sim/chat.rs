@@ -6,9 +6,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use wiber_client::{Client, DirectMessage, Refusal};
 use wiber_protocol::{
-    calls::{Call, Reply},
+    calls::{Call, Caller, Reply},
     chat_op::PARTICIPANTS_FORMAT,
     config::NetworkKind::Wan,
+    rooms::Right,
 };
 use wiber_sim::{
     clients::Clients,
@@ -266,6 +267,11 @@ fn five_hundred_subscriptions_open_within_two_round_trips() {
         let open = async |number| {
             let call = Call::Open {
                 topic: format!("dm:ada:u{number}"),
+                caller: Caller {
+                    person: "ada".to_owned(),
+                    is_granted: true,
+                },
+                right: Right::Subscribe,
                 saved: None,
             };
             let until = Instant::now() + Duration::from_secs(5);

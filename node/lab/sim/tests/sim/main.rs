@@ -22,6 +22,7 @@ mod pairs;
 mod pattern_deletions;
 mod restore_queue;
 mod restored;
+mod rooms;
 mod session;
 mod slow_links;
 mod steps;

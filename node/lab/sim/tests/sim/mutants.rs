@@ -490,3 +490,29 @@ fn a_record_in_no_schedule_is_detected() {
 fn a_repeat_through_a_node_that_is_behind_is_detected() {
     assert_detected_as(Mutant::OutdatedSearchTrusted, "is stored twice");
 }
+
+#[test]
+fn messages_outside_a_persons_time_in_a_room_are_detected() {
+    assert_detected_as(Mutant::RightCheckedOnlyByNode, "may not write");
+    assert_detected_as(Mutant::HistoryIgnoresJoining, "is outside the time or rights");
+    assert_detected_as(Mutant::DeliveryOvertakesRemoval, "is delivered outside the time");
+}
+
+#[test]
+fn wrong_participants_of_a_room_are_detected() {
+    assert_detected_as(Mutant::LeavingNotSaved, "the participant");
+    assert_detected_as(Mutant::Breaks(Invariant::Rooms), &Invariant::Rooms.to_string());
+}
+
+#[test]
+fn deleted_messages_that_stay_or_return_are_detected() {
+    assert_detected_as(Mutant::DeletionOnlyAnnounced, "is still stored");
+    assert_detected_as(Mutant::DeletionNotSaved, "is still stored");
+    assert_detected_as(Mutant::RepeatRevivesDeleted, "has come back");
+}
+
+#[test]
+fn messages_without_exactly_one_job_are_detected() {
+    assert_detected_as(Mutant::AnnouncedTwice, "gets a second job");
+    assert_detected_as(Mutant::AnnouncementSkipsMessages, "has no job");
+}

@@ -13,8 +13,9 @@ use wiber_broker::{
     rights::{Rights, User},
 };
 use wiber_protocol::{
-    calls::{Call, Listable, NewMessage, Position, Reply, Start},
+    calls::{Call, Caller, Listable, NewMessage, Position, Reply, Start},
     chat_op::PARTICIPANTS_FORMAT,
+    rooms::Right,
 };
 use wiber_sim::{clients::Wire, run::with_healthy_cluster};
 
@@ -93,9 +94,13 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
     assert_eq!(outcome.failure, None);
 }
 
-/// Returns a call of each kind but `List`, which leaves conversations out and refuses nobody.
+/// Returns each kind of call about a conversation but `List`, which leaves conversations out and refuses nobody.
 fn calls_of_ada() -> [Call; 6] {
     let (topic, person) = (|| "dm:ada:bob".to_owned(), || "ada".to_owned());
+    let caller = || Caller {
+        person: person(),
+        is_granted: true,
+    };
     [
         Call::Send(NewMessage {
             topic: topic(),
@@ -112,10 +117,13 @@ fn calls_of_ada() -> [Call; 6] {
         },
         Call::Open {
             topic: topic(),
+            caller: caller(),
+            right: Right::Subscribe,
             saved: None,
         },
         Call::History {
             topic: topic(),
+            caller: caller(),
             start: Start::Newest,
             epoch: String::new(),
             limit: 1,

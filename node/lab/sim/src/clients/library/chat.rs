@@ -12,9 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_client::{
-    Client, ClientOptions, DirectMessage, PublishError, Published, ReadError, Refusal, calls::CallError,
-};
+use wiber_client::{Client, DirectMessage, PublishError, Published, ReadError, Refusal, calls::CallError};
 use wiber_protocol::{
     calls::{Allowance, Call, Declined, Listable, NewMessage, Position, Reply, Start},
     chat_op::PARTICIPANTS_FORMAT,
@@ -23,7 +21,7 @@ use wiber_protocol::{
     topic_op::Setting,
 };
 
-use super::{Program, outside::SimulatedOutside};
+use super::Program;
 use crate::{
     clients::Clients,
     cluster::Cluster,
@@ -71,14 +69,10 @@ impl Clients {
             tokio::spawn(clients.publisher(0).run());
             [4, 50]
         };
-        let pinned = cluster.hosts.iter().map(|host| {
-            let mut outside = SimulatedOutside::new(&clients, clients.dice("pinned", host.index as u64));
-            outside.only_host = Some(host.index);
-            Client::within(Arc::new(outside), &host.config, ClientOptions::default())
-        });
+        let pinned = clients.pinned_clients();
         let people = Arc::new(People {
             program: clients.program("chat", 0),
-            pinned: pinned.collect(),
+            pinned,
             loaded: Mutex::default(),
             outbox: Mutex::default(),
         });
@@ -418,7 +412,7 @@ fn as_call_error(error: ReadError) -> CallError {
 }
 
 /// Accepts the errors that faults can cause.
-fn tolerate(error: CallError) -> Verdict {
+pub(super) fn tolerate(error: CallError) -> Verdict {
     match error {
         CallError::Unavailable(_) | CallError::Unknown(_) | CallError::Declined(Declined::Overloaded) => {
             Ok(())

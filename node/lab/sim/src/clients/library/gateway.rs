@@ -48,11 +48,11 @@ impl Gateway {
     pub fn steady(cluster: &Cluster) -> Self {
         let clients = Clients::without_tasks(cluster, 0);
         clients.winding_down.store(true, Relaxed);
-        Self::start(&clients)
+        Self::start(&clients, 1)
     }
 
-    fn start(clients: &Clients) -> Self {
-        let mut outside = SimulatedOutside::new(clients, clients.dice("gateway", 1));
+    pub(super) fn start(clients: &Clients, number: u64) -> Self {
+        let mut outside = SimulatedOutside::new(clients, clients.dice("gateway", number));
         let links = outside.links.insert(Links::default()).clone();
         let config = &clients.cluster.hosts[0].config;
         let client = Client::within(Arc::new(outside), config, ClientOptions::default());
@@ -156,7 +156,7 @@ impl Duty {
 impl Clients {
     pub(super) fn start_gateway(&self) {
         let watched = Arc::new(Watched {
-            gateway: Gateway::start(self),
+            gateway: Gateway::start(self, 1),
             program: self.program("gateway", 0),
             ends: Mutex::default(),
         });

@@ -83,7 +83,7 @@ impl Version {
     }
 }
 
-fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
+pub(super) fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     holds.then_some(()).ok_or_else(otherwise)
 }
 

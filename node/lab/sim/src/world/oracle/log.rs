@@ -294,6 +294,9 @@ impl Oracle {
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
                 inner.chat.compare(world, who, &state, applied);
+                if world.settings().has_rooms {
+                    inner.rooms.compare(world, who, &state, applied);
+                }
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
             {
                 inner.window.compare(world, who, &state.ids.window);
@@ -357,6 +360,7 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::StepNotFenced,
         Mutant::DeletedChildNotCounted,
         Mutant::StepsOutliveJob,
+        Mutant::LeavingNotSaved,
     ];
     // Check less often as ended jobs accumulate. Each check then takes longer, so this keeps the average cost per entry
     // constant.

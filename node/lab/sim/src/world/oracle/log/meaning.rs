@@ -86,6 +86,7 @@ impl Inner {
             self.steps
                 .follow(world, &change, &applied.outcomes, &self.reference);
         }
+        self.rooms.begin_entry(std::mem::take(&mut applied.rooms));
         match change {
             Change::Records(batch) => self.apply_batch(world, entry.log_id, &batch, &applied.outcomes),
             Change::Cut(cut) if !self.log.is_format_2 => {
@@ -130,6 +131,7 @@ impl Inner {
             self.audit(world, stored.index);
             self.shop.audit(world, &self.reference);
             self.chat.end_entry(stored.index, &self.reference);
+            self.rooms.end_entry(stored.index, &self.reference);
         }
         Ok(())
     }
@@ -159,6 +161,7 @@ impl Inner {
                 || steps::is_flow_record(&records[0])
                 || records[0].extras().note().is_some()
                 || self.apply_to_chat(world, at.index, &records[0], own[0])
+                || self.apply_to_rooms(world, at.index, &records[0], own[0])
             {
                 for (record, outcome) in records.iter().zip(own) {
                     if matches!(outcome, PublishOutcome::Published { .. }) {
