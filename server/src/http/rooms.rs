@@ -34,22 +34,22 @@ pub(super) fn routes() -> Routes<GatewayState> {
             "The first participant makes the topic a room, in which tokens grant nothing. \
              A missing key gets its default, also for a user who is in the room already.",
         )
-        .errors(&[409])
+        .errors(&[409, 504])
         .for_operate("DELETE /api/rooms/{room}/participants/{user}", remove)
         .summary("remove_participant", "Remove a participant")
         .details("The user gets no later message on any gateway.")
-        .errors(&[409])
+        .errors(&[409, 504])
         .for_operate("PUT /api/users/{user}/blocks/{other}", block)
         .summary("block_user", "Block a user")
         .details("`other` can no longer write to `user` in their conversation. Rooms are not affected.")
-        .errors(&[409])
+        .errors(&[409, 504])
         .for_operate("DELETE /api/users/{user}/blocks/{other}", unblock)
         .summary("unblock_user", "Unblock a user")
-        .errors(&[409])
+        .errors(&[409, 504])
         .for_operate("DELETE /api/topics/{topic}/records/{offset}", delete_message)
         .summary("delete_message", "Delete one message of a conversation or a room")
         .details("Also appends a quiet notice with the header `wiber-deleted`, which tells readers of the deletion.")
-        .errors(&[409])
+        .errors(&[409, 504])
 }
 
 impl From<RoomError> for ApiError {
@@ -70,13 +70,18 @@ impl From<RoomError> for ApiError {
                 || Self::new(StatusCode::CONFLICT, detail).code("not_stored"),
                 Self::from,
             ),
-            RoomError::Unconfirmed(reasons) => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("No node has confirmed the request, so repeat it: {reasons}."),
-            ),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
     }
+}
+
+/// Unlike a read, a change that no node has confirmed may have taken effect.
+fn change_error(error: RoomError) -> ApiError {
+    let RoomError::Unconfirmed(reasons) = error else {
+        return error.into();
+    };
+    let detail = format!("It is unknown whether the change was made: {reasons}. Repeat the request.");
+    ApiError::new(StatusCode::GATEWAY_TIMEOUT, detail).with("unknown", true)
 }
 
 #[derive(JsonSchema)]
@@ -152,7 +157,8 @@ async fn add(
         history: new.history.unwrap_or_default(),
     };
     let client = gateway.messages.running_client()?;
-    Ok(Json(client.add_participant(&room, &user, grant).await?))
+    let added = client.add_participant(&room, &user, grant).await;
+    added.map(Json).map_err(change_error)
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -162,7 +168,9 @@ struct ChatChanged {
 }
 
 fn answer(result: Result<bool, RoomError>) -> Result<Json<ChatChanged>, ApiError> {
-    Ok(Json(ChatChanged { changed: result? }))
+    result
+        .map(|changed| Json(ChatChanged { changed }))
+        .map_err(change_error)
 }
 
 async fn remove(

@@ -23,7 +23,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
-use wiber_protocol::{config::NodeSpec, line::check_topic};
+use wiber_protocol::{chat_op::HEADER_DELETED, config::NodeSpec, line::check_topic};
 
 pub(super) use self::mark::MARKS_TOPIC;
 use self::mark::{Line, TopicImport};
@@ -211,6 +211,14 @@ impl Import {
         }
         if fields.contains_key("settings") {
             self.unfinished.extend(create(client, fields.into()).await?);
+            return Ok(());
+        }
+        // The records get new offsets, so the notice of a deletion would name another message. A gateway's download has
+        // such notices.
+        if fields
+            .get("headers")
+            .is_some_and(|headers| headers.get(HEADER_DELETED).is_some())
+        {
             return Ok(());
         }
         let topic = fields
