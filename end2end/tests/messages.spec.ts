@@ -128,7 +128,7 @@ test('a reader scrolls back to the first message, and finds every conversation',
     await expect(bob.messages).toHaveCount(Math.min(721 - first, 620));
     await expect(log.locator(`[data-offset="${first}"]`)).toBeInViewport();
   }
-  await expect(log.getByRole('button')).toBeHidden();
+  await expect(log.getByRole('button', { name: 'earlier messages' })).toBeHidden();
   await cluster.publish('dm:Mary%2520Ann:bob', 'Mary Ann: unseen');
   await expect(bob.messages).toHaveCount(621);
   await expect(bob.rows.first()).toContainText('1 unread');
@@ -141,6 +141,51 @@ test('a reader scrolls back to the first message, and finds every conversation',
   await expect(bob.box).toHaveCount(0);
   await bob.root.getByRole('link', { name: 'dm:Mary%20Ann:bob' }).click();
   await expect(bob.messages.last()).toContainText('unseen');
+});
+
+test('a room shows its senders and participants, and a deleted message leaves every open page', { tag: '@more' }, async ({ cluster, context, dashboard, page }) => {
+  await cluster.startNodes();
+  for (const user of ['ada', 'bob', 'Mary%20Ann']) await page.request.put(`/api/rooms/order.42/participants/${user}`);
+  await page.request.put('/api/rooms/staff/participants/eve');
+  await page.request.post('/api/conversations/messages', { data: { from: 'Mary Ann', room: 'order.42', text: 'Is it shipped?' } });
+  const [bob, ada] = [seat(page), seat(page, 'Second person')];
+  await dashboard.open('/messages?as=bob&as2=ada&room2=order.42');
+  await expect(bob.rows).toHaveText([/^order\.42 .*Mary Ann: Is it shipped\? 1 unread room, 3 participants$/]);
+  await bob.rows.click();
+  await expect(bob.rows).not.toContainText('unread');
+  await bob.say('The card number is 4242.');
+  await expect(ada.messages).toHaveCount(2);
+  await ada.say('It left today.');
+  await expect(ada.messages).toHaveCount(3);
+  await expect(ada.root.locator('.from:not(.vh)')).toHaveText(['Mary Ann', 'bob']);
+  await bob.root.locator('summary').click();
+  await expect(bob.root.getByRole('list', { name: 'Participants' })).toContainText('ada read up to offset 3');
+
+  const topic = await context.newPage();
+  await topic.goto('/topics/order.42');
+  await expect(topic.getByText('The card number')).toBeVisible();
+  const secret = bob.messages.filter({ hasText: '4242' });
+  await secret.getByRole('button', { name: 'delete', exact: true }).click();
+  await expectGoodLooks(page, 'messages-room');
+  await secret.getByRole('button', { name: 'delete for everybody' }).click();
+  for (const { messages } of [bob, ada]) await expect(messages).toHaveText([/shipped/, 'Offset 2: deleted.', /today/]);
+  await expect(topic.getByText('notice of a deletion')).toBeVisible();
+  await expect(topic.getByText('The card number')).toHaveCount(0);
+
+  await bob.root.getByRole('link', { name: 'show all rooms' }).click();
+  await bob.root.getByRole('link', { name: 'staff 1 participant' }).click();
+  await expect(bob.root).toContainText('you can only read here');
+  await expect(bob.box).toBeHidden();
+  await expectGoodLooks(page, 'messages-all-rooms');
+
+  const url = cluster.url.replace('127.0.0.1', 'wiber.localhost');
+  await Promise.all([topic.close(), page.goto('about:blank')]);
+  await cluster.stopGateway('SIGKILL');
+  await cluster.startGateway(['--bind', '127.0.0.1', '--public-url', url]);
+  await page.goto(`${url}/?token=${cluster.token('publish')}`);
+  await dashboard.open(`${url}/messages?as=bob&room=order.42`);
+  await expect(bob.messages).toHaveCount(3);
+  await expect(bob.root.getByRole('button', { name: 'delete' })).toHaveCount(0);
 });
 
 test('the role look sees who has unread messages, and no text', { tag: '@more' }, async ({ cluster, dashboard, page }) => {

@@ -41,6 +41,7 @@ mod rendering;
 mod rest;
 mod results;
 mod resuming;
+mod rooms;
 mod schedules;
 mod slow_readers;
 mod socket;

@@ -27,6 +27,7 @@ mod released;
 mod restore;
 mod results;
 mod retention;
+mod rooms;
 mod schedules;
 mod security;
 mod status;

@@ -29,6 +29,7 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 fn plant_marker(home: &TestGateway) -> String {
     plant_sleeper(home);
     plant_job(home);
+    call(home, "PUT /api/rooms/room/participants/ada", "", 200);
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
     call(home, "PUT /api/groups/topic/group", settings, 200);
     let filter = json!({"keys": MARKER, "lanes": 1}).to_string();
@@ -183,6 +184,7 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
                 json!({}),
                 json!({"id": "n1"}),
                 json!({"person": "ada"}),
+                json!({"room": "room"}),
                 json!({"name": "name"}),
                 json!({"queue": queue}),
                 json!({"topic": topic}),
@@ -200,7 +202,7 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
                 format!("serial={}&step={join}", wiber_protocol::job_op::serial_at(1))
             }
             "conversations" => "person=ada".to_owned(),
-            "messages" => "as=ada&with=bob".to_owned(),
+            "messages" => ["as=ada&with=bob", "as=ada&room=room"][usize::from(topic == "open")].to_owned(),
             "log" => "index=1".to_owned(),
             _ => String::new(),
         };
@@ -258,6 +260,13 @@ fn the_role_look_gets_no_part_of_a_message() {
         &json!({"message": MARKER}).to_string(),
         200,
     );
+    let in_room = json!({"from": "ada", "room": "room", "text": MARKER});
+    call(
+        &home,
+        "POST /api/conversations/messages",
+        &in_room.to_string(),
+        200,
+    );
     search_answers(&home, "look", &[MARKER, &receipt]);
     for path in [
         "groups/queue/workers/jobs?state=retrying",
@@ -288,7 +297,8 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         )
     };
     certs(&[]);
-    let user = certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open]\n    monitor: true");
+    let user =
+        certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open, room]\n    monitor: true");
     home.cluster
         .append_config(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
     // Start the gateway without a user. Because it runs on the node's machine, it then has all rights.

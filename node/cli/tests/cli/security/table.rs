@@ -96,6 +96,7 @@ async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool 
         ["ERR", "unauthorized:" | "forbidden:", ..]
         | ["OK", "topics_end" | "groups_end", "0"]
         | ["OK", "queues", "[]"] => false,
+        ["OK", "rooms", page] => !page.starts_with(r#"{"rooms":[]"#),
         ["OK", "schedules", page, ..] => !page.starts_with(r#"{"schedules":[]"#),
         ["ERR", kind, ..]
             if !matches!(

@@ -1,0 +1,117 @@
+//! Tests the commands for rooms, blocks and deleting messages.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{clean::files_with, cluster::Cluster};
+
+fn json_of(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&cluster.ok(line)).expect("JSON")
+}
+
+#[test]
+fn only_participants_and_unblocked_people_can_write() {
+    let cluster = Cluster::start(1);
+    cluster.ok("rooms add r ada bob");
+    cluster.ok("rooms send r ada hello");
+    cluster.ok("rooms add r eve --allow sub,hst --history all");
+    assert!(cluster.ok("dm list bob").contains("(room of 3)"));
+    assert!(cluster.ok("rooms read r bob").ends_with(" ada: hello\n"));
+    let shown = json_of(&cluster, "rooms show r --json");
+    assert_eq!(shown["participants"][1]["read"], 1);
+    assert_eq!(
+        shown["participants"][2],
+        json!({"user": "eve", "allow": ["sub", "hst"], "history": "all", "joined_after": 1, "read": 1})
+    );
+    assert_eq!(
+        cluster.ok("rooms remove r bob max"),
+        "removed bob from r\nmax was not in r\n"
+    );
+    assert_eq!(json_of(&cluster, "rooms --json")["rooms"][0]["participants"], 2);
+    assert_eq!(cluster.ok("users block ada max"), "ada now blocks max\n");
+    for (line, code, reason) in [
+        ("rooms send r bob hi", 1, "is not in the room"),
+        ("rooms send r eve hi", 1, "lacks the right"),
+        ("dm send max ada hi", 1, "is blocked"),
+        ("rooms send other ada hi", 1, "is no room"),
+        ("rooms show other", 1, "is no room"),
+        ("rooms delete-message r 9", 1, "at this offset"),
+        ("rooms add dm:a:b a", 2, "a room's name"),
+        ("rooms add r ada --allow write", 2, "sub, pub, hst and prs"),
+    ] {
+        cluster.expect_refusal(line, code, reason);
+    }
+    cluster.ok("users unblock ada max");
+    cluster.ok("dm send max ada hi");
+}
+
+#[test]
+fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
+    let cluster = Cluster::start(1);
+    for line in [
+        "rooms add r ada bob",
+        "rooms send r bob SECRET",
+        "rooms send r ada SECRET",
+        "rooms send r bob kept",
+        "dm send bob eve SECRET",
+        "users block bob ada",
+        "rooms delete-message r 1",
+        "dm delete eve bob 1",
+    ] {
+        cluster.ok(line);
+    }
+    assert!(
+        cluster
+            .ok("dm read eve bob")
+            .ends_with(" (message 1 was deleted)\n")
+    );
+    assert_eq!(json_of(&cluster, "rooms read r -n 1 --json")["deletes"], 1);
+    cluster.expect_refusal("users erase ada", 2, "unless you add --rooms");
+    let said = cluster.ok("users erase ada --yes");
+    assert!(
+        said.contains("out of 1 room; their messages there stay") && said.contains("dropped 1 block"),
+        "{said}"
+    );
+    assert!(
+        cluster
+            .ok("users erase ada --rooms --yes")
+            .contains("1 room message of ada")
+    );
+
+    // An imported notice would name the offset 1, which the import gives to another message.
+    let (code, export, warning) = cluster.run(&["export", "r"]);
+    assert!(
+        code == Some(0) && warning.contains("leaves out the participants"),
+        "{warning}"
+    );
+    let (other, file) = (Cluster::start(1), cluster.path("export"));
+    assert!(!export.contains("wiber-deleted"), "{export}");
+    let downloaded_notice = json!({"topic": "r", "text": "{}", "headers": {"wiber-deleted": "1"}});
+    fs::write(&file, format!("{export}{downloaded_notice}\n")).unwrap();
+    assert_eq!(
+        other.stdout_of(&["import", file.to_str().unwrap()]),
+        "imported 1 of 1 records\n"
+    );
+    assert!(other.ok("rooms read r").ends_with(" bob: kept\n"));
+    cluster.ok("clean --timeout 1m");
+    assert_eq!(files_with(&cluster, "SECRET"), "");
+}
+
+#[test]
+fn the_restore_of_a_room_says_what_it_brings_back_and_what_not() {
+    let cluster = Cluster::start(1);
+    let backup = cluster.path("monday.wiber");
+    let file = backup.to_str().unwrap();
+    cluster.ok("rooms add r ada");
+    cluster.ok("rooms send r ada hello");
+    cluster.stdout_of(&["backup", file]);
+    cluster.ok("rooms delete-message r 1");
+    let (_, _, warning) = cluster.run(&["restore", file, "--topic", "r", "--replace"]);
+    assert!(
+        warning.contains("are back, and its participants are not restored"),
+        "{warning}"
+    );
+    assert!(cluster.ok("rooms read r").ends_with(" ada: hello\n"));
+    assert_eq!(cluster.ok("rooms show r"), "no participants\n");
+}
