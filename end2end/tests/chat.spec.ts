@@ -1,161 +1,192 @@
-// Follows docs/chat.md: its files are served from another origin, and two people talk through two gateways.
-import { type ChildProcess, execFile, spawn } from 'node:child_process';
-import { appendFileSync, copyFileSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs';
+// Uses the example chat that docs/chat.md explains.
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
-import { expect, type Page, test as base } from '@playwright/test';
+import { expect, type Page, type WebSocketRoute } from '@playwright/test';
 import { Centrifuge } from 'centrifuge';
 import { WebSocket } from 'ws';
 import { leaderOf } from '../fixtures/admin.ts';
-import { BINARIES, Cluster, ROOT } from '../fixtures/cluster.ts';
+import { EXAMPLE, PHONE, Tab, test } from '../fixtures/chat.ts';
+import { ROOT } from '../fixtures/cluster.ts';
 import { Flood } from '../fixtures/flood.ts';
-import { until } from '../fixtures/processes.ts';
+import { expectNoSidewaysScroll, violations } from '../fixtures/looks.ts';
+import { processesBelow } from '../fixtures/processes.ts';
 import { NGINX, startAppNginx } from '../fixtures/proxies.ts';
 
 const GUIDE = readFileSync(join(ROOT, 'docs/chat.md'), 'utf8');
-const SDK = join(ROOT, 'node/sdk');
-const TSC = join(SDK, 'node_modules/.bin/tsc');
-const WIBER = join(BINARIES, 'wiber');
 
-class Guide {
-  readonly children: ChildProcess[] = [];
-  readonly appPorts: [number, number];
+/** A device's connection, which a test can cut. */
+class Network {
+  isUp = true;
+  readonly #sockets: WebSocketRoute[] = [];
 
-  constructor(readonly cluster: Cluster) {
-    this.appPorts = [cluster.ports.extraNode, cluster.ports.extraNode + 1];
-  }
+  readonly prepare = (page: Page) =>
+    page.context().routeWebSocket(/connection/, async (socket) => {
+      if (!this.isUp) return socket.close({ code: 3000 });
+      this.#sockets.push(socket);
+      socket.connectToServer();
+    });
 
-  get #options() {
-    return { cwd: this.cluster.folder, env: { ...process.env, WIBER_ADDR: this.cluster.ports.nodes.map((port) => `127.0.0.1:${port}`).join() } };
-  }
-
-  async run(program: string, ...words: string[]): Promise<string> {
-    const running = promisify(execFile)(program, words, this.#options);
-    return (await running.catch((error) => Promise.reject(new Error(`${error.message}${error.stdout}`)))).stdout.trim();
-  }
-
-  async serve(port: number, program: string, ...words: string[]): Promise<ChildProcess> {
-    const child = spawn(program, words, { ...this.#options, stdio: 'ignore' });
-    this.children.push(child);
-    await until(`${program} answers`, () => fetch(`http://127.0.0.1:${port}/healthz`).catch(() => undefined), 60_000);
-    return child;
-  }
-
-  secondGateway(): Promise<ChildProcess> {
-    const words = `--port 0 --bind 127.0.0.1 --data-root second --app-port ${this.appPorts[1]} --app-secret-file .data/app.secret`;
-    return this.serve(this.appPorts[1], join(BINARIES, 'wiber-gateway'), '--config', this.cluster.config, ...words.split(' '));
-  }
-
-  /**
-   * Writes the guide's files, installs their packages, and checks their types. A code block without a file name is
-   * appended to the previous file.
-   */
-  async write(): Promise<void> {
-    const path = (name: string) => join(this.cluster.folder, name);
-    for (const folder of ['public', 'node_modules/wiber']) mkdirSync(path(folder), { recursive: true });
-    let file = '';
-    for (const [, code = ''] of GUIDE.matchAll(/^```(?:js|html)\n(.*?)^```/gms)) {
-      file = /^(?:\/\/|<!--) (\S+\.\w+)/.exec(code)?.[1] ?? file;
-      // The test has no load balancer. Instead, the `port` parameter in the page's URL chooses the gateway.
-      const balanced = code.replace(':8000', ':" + new URLSearchParams(location.search).get("port") + "');
-      appendFileSync(path(file), balanced.replace('listen(3000', `listen(${this.cluster.ports.proxy}`));
-    }
-    symlinkSync(this.cluster.dataRoot, path('.data'));
-    symlinkSync(join(ROOT, 'end2end/node_modules/centrifuge'), path('node_modules/centrifuge'));
-    for (const name of ['node_modules/express', 'node_modules/@types']) symlinkSync(join(SDK, name), path(name));
-    copyFileSync(join(SDK, 'typescript/package.json'), path('node_modules/wiber/package.json'));
-    await this.run(TSC, '--project', join(SDK, 'typescript'), '--outDir', path('node_modules/wiber/dist'));
-    const check = '--ignoreConfig --noEmit --allowJs --checkJs --strict false --skipLibCheck --types node --module nodenext';
-    await this.run(TSC, ...check.split(' '), 'server.mjs', 'notify.mjs', 'public/chat.mjs');
-  }
-
-  async open(page: Page, user: string, gateway: 0 | 1): Promise<void> {
-    page.on('pageerror', (error) => expect.soft(error, user).toBeUndefined());
-    await page.goto(`http://localhost:${this.cluster.ports.proxy}/?user=${encodeURIComponent(user)}&port=${this.appPorts[gateway]}`);
-    await expect(page.locator('#state')).toHaveText('connected', { timeout: 60_000 });
+  async cut(): Promise<void> {
+    this.isUp = false;
+    for (const socket of this.#sockets.splice(0)) await socket.close({ code: 3000 });
   }
 }
 
-const test = base.extend<{ guide: Guide }>({
-  guide: async ({}, use, info) => {
-    const guide = new Guide(await Cluster.create(info.parallelIndex));
-    try {
-      await guide.write();
-      const flags = /^npx wiber up (.*)/m.exec(GUIDE)![1]!.replace('8000', `${guide.appPorts[0]}`).split(' ');
-      await guide.cluster.startGateway(['--no-open', '--bind', '127.0.0.1', ...flags], ['wiber', 'up']);
-      await guide.serve(guide.cluster.ports.proxy, 'node', 'server.mjs');
-      await leaderOf(guide.cluster.ports.nodes, 60_000);
-      await use(guide);
-    } finally {
-      for (const child of guide.children) child.kill('SIGKILL');
-      await guide.cluster.dispose();
-    }
-  },
+async function expectAccessible({ page }: Tab, state: string): Promise<void> {
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme });
+    expect.soft(await violations(page), `${state}, ${colorScheme}`).toEqual([]);
+  }
+  await expectNoSidewaysScroll(page, state);
+}
+
+test("the guide's excerpts are in the example's files", { tag: '@more' }, () => {
+  const lines = (code: string) => code.trim().replace(/^ +/gm, '');
+  const excerpts = [...GUIDE.matchAll(/^```js\n(.*?)\n(.*?)^```/gms)];
+  expect(excerpts.length).toBeGreaterThan(3);
+  for (const [, title = '', code = ''] of excerpts) {
+    expect(lines(readFileSync(join(EXAMPLE, title.replace('// ', '')), 'utf8')), title).toContain(lines(code));
+  }
 });
-test.use({ viewport: { width: 840, height: 380 }, ignoreHTTPSErrors: true });
 
-async function enter(page: Page, field: string, text: string): Promise<void> {
-  await page.getByPlaceholder(field).fill(text);
-  await page.getByPlaceholder(field).press('Enter');
-}
+test('on phones, people talk in a group, react, delete and block, and a device that returns shows the same as a new one', { tag: '@more' }, async ({ example, device }) => {
+  const network = new Network();
+  const [ada, bob] = await Promise.all([device('ada', PHONE), device('bob', { ...PHONE, prepare: network.prepare })]);
+  const [long, arabic] = ['Shall we walk to the lake on Sunday, if the weather holds?', 'نعم، فكرة رائعة!'];
 
-test('two people talk through two gateways, until one of them is removed', { tag: '@main' }, async ({ guide, page: ada, context }, info) => {
-  const [{ cluster }, bob, second] = [guide, await context.newPage(), await guide.secondGateway()];
-  const lines = ['Lunch at noon?', 'Yes, at the usual place.', 'See you there!'] as const;
-  await guide.open(ada, 'ada', 0);
-  await guide.open(bob, 'bob', 1);
+  await ada.startGroup('Hiking', ['bob']);
+  await expectAccessible(ada, 'empty group');
+  await ada.write(long);
+  await ada.write('Wrong chat');
+  await expect(bob.page).toHaveTitle('(2) Chat');
+  await expectAccessible(bob, 'list');
+  await bob.open('Hiking');
+  await expect(bob.page).toHaveTitle('Chat');
+  await bob.write(arabic);
+  await bob.choose(long, '👍');
+  await expect(ada.reactions).toHaveText(['👍 1']);
+  await expect(ada.messages.last()).toHaveCSS('direction', 'rtl');
+  expect((await ada.messages.first().boundingBox())!.width).toBeGreaterThan(250);
+  await expectAccessible(bob, 'group');
 
-  await enter(ada, 'Write to', 'bob');
-  await expect(ada.locator('#present')).toHaveText('is away');
-  await enter(ada, 'Message', lines[0]);
-  await bob.getByRole('link', { name: 'ada (1)' }).click();
-  await expect(bob.locator('#list a')).toHaveText(['ada']);
-  await expect(ada.locator('#present')).toHaveText('is here');
+  await expect(bob.unsent).toHaveCount(0);
+  await network.cut();
+  await ada.choose('Wrong chat', 'Delete for everybody');
+  await ada.choose(arabic, '❤️');
+  await ada.press('👍 1');
+  network.isUp = true;
+  const fresh = await device('bob', PHONE);
+  await fresh.open('Hiking');
+  for (const tab of [ada, bob, fresh]) {
+    await expect(tab.messages).toHaveText([long, arabic]);
+    await expect(tab.reactions).toHaveText(['👍 2', '❤️ 1']);
+  }
+
+  await network.cut();
+  await ada.press('Details');
+  await ada.press('Remove bob');
+  await expectAccessible(ada, 'details');
+  network.isUp = true;
+  for (const tab of [fresh, bob]) {
+    await expect(tab.page.locator('#closed')).toHaveText('You are not in this chat.');
+    await expect(tab.messages).toHaveCount(0);
+    await expect(tab.chats).toHaveCount(0);
+  }
+  await ada.enter('Add a person', 'bob');
+  await bob.write('Back again');
+  for (const tab of [bob, fresh]) await expect(tab.messages).toHaveText(['Back again']);
+  await fresh.page.close();
+  await bob.press('Details');
+  await bob.press('Leave the group');
+  await expect(bob.chats).toHaveCount(0);
+
+  await bob.startConversation('ada');
+  await bob.write('Leave me out');
+  await expect(bob.messages).toHaveCount(1);
+  await bob.press('Details');
+  await bob.press('Block');
+  await expect(bob.page.locator('#closed')).toHaveText('You have blocked this person.');
+  await ada.enter('Add a person', 'bob');
+  await expect(ada.page.getByRole('alert')).toHaveText('You cannot add this person.');
+  await ada.press('Close');
+  await ada.startConversation('bob');
+  await ada.write('Sorry!');
+  await expect(ada.unsent).toContainText('Not sent');
+  await expectAccessible(ada, 'refused message');
+  await bob.press('Details');
+  await bob.press('Unblock');
+  await expect(bob.page.locator('#write')).toBeVisible();
+  await ada.press('Send again');
+  await expect(bob.messages).toHaveText(['Leave me out', 'Sorry!']);
+
+  await ada.startConversation('assistant');
+  await ada.page.evaluate(() => {
+    const texts = new Set<string>();
+    const note = () => texts.add(document.querySelector('#messages li:not(.mine) p')?.textContent ?? '');
+    new MutationObserver(note).observe(document.getElementById('messages')!, { childList: true });
+    Object.assign(window, { texts });
+  });
+  await ada.write('Hello');
+  await expect(ada.messages).toHaveText(['Hello', /^You wrote 5 characters.*word by word\.$/]);
+  await expect(ada.page.getByText('Writing…')).toHaveCount(0);
+  const drafts = (await ada.page.evaluate<string[]>('[...texts]')).filter((text) => text && !text.endsWith('by word.'));
+  expect(drafts).not.toEqual([]);
+
+  expect(await example.interrupt()).toBe(0);
+  expect(processesBelow(example.cluster.folder)).toEqual([]);
+});
+
+test('two people talk through two gateways, until one of them is removed', { tag: '@main' }, async ({ example, device }) => {
+  const [{ cluster }, second] = [example, await example.secondGateway()];
+  const [ada, bob] = await Promise.all([device('ada'), device('bob', { gateway: 1 })]);
+  const lines = ['Lunch at noon?', 'Yes, at the usual place.', 'written <b>offline</b>'] as const;
+  const subtitle = ada.page.locator('#subtitle');
+
+  await ada.startConversation('bob');
+  await ada.write(lines[0]);
+  await expect(bob.page).toHaveTitle('(1) Chat');
+  await bob.open('ada');
+  await expect(subtitle).toHaveText('Here now');
+  await expect(ada.page.locator('#messages small')).toContainText('Read');
 
   await fetch(`${cluster.url}/cluster/node/${(await leaderOf(cluster.ports.nodes)).id}/kill`, { method: 'POST' });
-  await enter(bob, 'Message', lines[1]);
-  await expect(ada.locator('#messages li')).toHaveCount(2);
-  await enter(ada, 'Message', lines[2]);
-  await guide.run('node', 'notify.mjs');
-  await expect(ada.locator('#list li')).toHaveText(['shop (1)Your order has shipped.', `bob${lines[2]}`]);
+  await bob.write(lines[1]);
+  await expect(ada.messages).toHaveCount(2);
   await expect(async () => {
-    await bob.getByPlaceholder('Message').press('x');
-    await expect(ada.locator('#typing')).toBeVisible({ timeout: 300 });
+    await bob.page.getByPlaceholder('Message').press('x');
+    await expect(subtitle).toHaveText('bob is typing…', { timeout: 300 });
   }).toPass();
-  // This is docs/pictures/chat.png.
-  await ada.screenshot({ path: info.outputPath('chat.png') });
 
   second.kill('SIGKILL');
-  await expect(ada.locator('#present')).toHaveText('is away', { timeout: 60_000 });
-  await enter(bob, 'Message', 'written <b>offline</b>');
-  const restarted = await guide.secondGateway();
-  await bob.reload();
-  for (const page of [ada, bob]) await expect(page.locator('#messages li')).toHaveText([...lines, 'written <b>offline</b>']);
+  await expect(subtitle).toHaveText('', { timeout: 60_000 });
+  await bob.write(lines[2]);
+  const restarted = await example.secondGateway();
+  await bob.page.reload();
+  for (const tab of [ada, bob]) await expect(tab.messages).toHaveText([...lines]);
 
-  await guide.run(WIBER, 'users', 'remove', 'bob');
-  await expect(bob.locator('#state')).toHaveText('disconnected');
+  await example.run('wiber', 'users', 'remove', 'bob');
+  await expect(bob.page.locator('#connection')).toContainText('Disconnected');
   // Ada's phone is offline during the erasure.
-  const phone = await context.newPage();
-  await guide.open(phone, 'ada', 1);
-  await enter(phone, 'Write to', 'bob');
-  await expect(phone.locator('#messages li')).toHaveCount(4);
+  const phone = await device('ada', { gateway: 1 });
+  await phone.open('bob');
+  await expect(phone.messages).toHaveCount(3);
   restarted.kill('SIGKILL');
-  await expect(phone.locator('#state')).toHaveText('connecting');
-  const erased = await fetch(`${cluster.url}/api/users/erase`, { method: 'POST', body: '{"user":"bob"}' });
-  expect(await erased.json()).toEqual({ erased: 1 });
-  await expect(ada.locator('#list a')).toHaveText(['shop (1)']);
-  await expect(ada.locator('#messages li')).toHaveCount(0);
-  await guide.secondGateway();
-  await expect(phone.locator('#messages li')).toHaveCount(0, { timeout: 60_000 });
-  await guide.open(bob, 'bob', 1);
+  await expect(phone.page.locator('#connection')).toHaveText('Connecting…');
+  await example.run('wiber', 'users', 'erase', 'bob', '--rooms', '--yes');
+  await example.secondGateway();
+  for (const tab of [ada, phone]) {
+    await expect(tab.messages).toHaveCount(0, { timeout: 60_000 });
+    await expect(tab.chats).toHaveCount(0);
+  }
+  await bob.signIn(example.url, 'bob');
 });
 
-test('a message without an answer is stored once, the page lists once for each connection, and the dashboard counts users and refusals', { tag: '@more' }, async ({ guide, page, context }) => {
-  const { cluster } = guide;
-  const messages = Array.from({ length: 35 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
+test('a message without an answer is stored once, the page lists once for each connection, and the dashboard counts users and refusals', { tag: '@more' }, async ({ example, page, context }) => {
+  const [{ cluster }, ada] = [example, new Tab(page)];
+  const messages = Array.from({ length: 55 }, (_, number) => ({ topic: 'dm:ada:bob', text: `bob: ${number}` }));
   await fetch(`${cluster.url}/api/batch`, { method: 'POST', body: JSON.stringify({ messages }) });
-  const token = await guide.run(WIBER, 'token', 'ada');
-  await page.route('**/token?*', (route) => route.fulfill({ body: token }));
+  const json = { user: 'ada', token: await example.run('wiber', 'token', 'ada'), port: example.appPorts[0] };
+  await page.route('**/token?*', (route) => route.fulfill({ json }));
   const sends: string[] = [];
   let lists = 0;
   await page.routeWebSocket(/connection/, (socket) => {
@@ -167,15 +198,15 @@ test('a message without an answer is stored once, the page lists once for each c
     });
     server.onMessage((frame) => (frame.includes('"duplicate":false') ? socket.close({ code: 3000 }) : socket.send(frame)));
   });
-  await guide.open(page, 'ada', 0);
-  await page.getByRole('link', { name: 'bob (35)' }).click();
-  await expect(page.locator('#messages li')).toHaveCount(30);
-  await page.getByRole('button', { name: 'Older messages' }).click();
-  await enter(page, 'Message', 'once');
-  await expect(page.locator('#messages li')).toHaveText([...messages.map((_, number) => `${number}`), 'once']);
-  await expect(page.locator('#unsent li')).toHaveCount(0);
-  expect(sends).toEqual(['"seen":35', '"seen":35']);
-  await expect(page.locator('#list li')).toHaveText(['bobonce']);
+  await ada.signIn(example.url, 'ada');
+  await expect(page).toHaveTitle('(55) Chat');
+  await ada.open('bob');
+  await expect(ada.messages).toHaveCount(50);
+  await ada.press('Older messages');
+  await ada.write('once');
+  await expect(ada.messages).toHaveText([...messages.map((_, number) => `${number}`), 'once']);
+  await expect(page.locator('.preview')).toHaveText(['You: once']);
+  expect(sends).toEqual(['"seen":55', '"seen":55']);
   expect(lists).toBeLessThanOrEqual(2);
 
   const dashboard = await context.newPage();
@@ -183,80 +214,162 @@ test('a message without an answer is stored once, the page lists once for each c
   await dashboard.goto(`${cluster.url}/clients`);
   await expect(card).toContainText('1 user is connected, with 1 socket and 2 subscriptions.');
   await fetch(`${cluster.url}/api/users/remove`, { method: 'POST', body: '{"user":"ada"}' });
-  await expect(page.locator('#state')).toHaveText('disconnected');
+  await expect(page.locator('#connection')).toContainText('Disconnected');
   await page.reload();
-  await expect(page.locator('#state')).toHaveText('disconnected');
+  await expect(page.locator('#connection')).toContainText('Disconnected');
   await expect(card).toContainText('0 users are connected');
   await expect(card.getByRole('row', { name: 'removed user' })).toContainText('2');
 });
 
-test('the page shows any data from any name, and why a message waits', { tag: '@more' }, async ({ guide, page }) => {
+test('the page shows any data from any name, and why a message waits', { tag: '@more' }, async ({ example, device }) => {
   const values = [{ toString: 1 }, [{ toString: 1, valueOf: 1 }], null, false, 0, '', '<img src=x>'];
   const texts = values.map((value) => (typeof value === 'string' ? value : JSON.stringify(value)));
+  const reactions = [...values, ...['__proto__', '<b>', { toString: 1 }].map((emoji) => ({ emoji, to: 1, on: true })), { emoji: '👍', to: { toString: 1 } }];
   let isFull = false;
-  await page.routeWebSocket(/connection/, (socket) => {
-    const server = socket.connectToServer();
-    socket.onMessage((frame) => {
-      if (!isFull || !frame.includes('"method":"send"')) return server.send(frame);
-      socket.send(JSON.stringify({ id: JSON.parse(`${frame}`).id, error: { code: 100, message: 'no disk space', temporary: true } }));
+  const prepare = (page: Page) =>
+    page.routeWebSocket(/connection/, (socket) => {
+      const server = socket.connectToServer();
+      socket.onMessage((frame) => {
+        if (!isFull || !frame.includes('"method":"send"')) return server.send(frame);
+        socket.send(JSON.stringify({ id: JSON.parse(`${frame}`).id, error: { code: 100, message: 'no disk space', temporary: true } }));
+      });
     });
-  });
-  await guide.open(page, 'ada', 0);
+  const ada = await device('ada', { prepare });
   for (const [name, channel] of [['__proto__', 'dm:__proto__:ada'], ['é #<b>:*%', 'dm:ada:é%20#<b%3E%3A%2A%25']] as const) {
-    const token = await guide.run(WIBER, 'token', name);
-    const stranger = new Centrifuge(`ws://127.0.0.1:${guide.appPorts[0]}/connection/websocket`, { token, websocket: WebSocket, timeout: 60_000 });
+    const token = await example.run('wiber', 'token', name);
+    const stranger = new Centrifuge(`ws://127.0.0.1:${example.appPorts[0]}/connection/websocket`, { token, websocket: WebSocket, timeout: 60_000 });
     stranger.connect();
     try {
       // The page gets the values first as history, and then live.
       for (const expected of [texts, [...texts, ...texts]]) {
+        for (const data of reactions) await stranger.rpc('send', { channel, id: crypto.randomUUID(), data, quiet: true });
         for (const value of values) await stranger.publish(channel, value);
-        await page.getByRole('link', { name }).click();
-        await expect(page.locator('#messages li')).toHaveText(expected);
+        await ada.open(name);
+        await expect(ada.messages).toHaveText(expected);
+        await expect(ada.reactions).toHaveCount(0);
       }
     } finally {
       stranger.disconnect();
     }
   }
+  await expectAccessible(ada, 'desktop');
 
   isFull = true;
-  await enter(page, 'Message', 'Who are you?');
-  await expect(page.locator('#unsent li')).toHaveText(['Who are you? (no disk space)']);
+  await ada.write('Who are you?');
+  await expect(ada.unsent).toHaveText(['Who are you?Waiting: no disk space']);
   isFull = false;
-  await expect(page.locator('#messages .mine')).toHaveText(['Who are you?']);
-  await guide.open(page, 'é #<b>:*%', 0);
-  await expect(page.locator('#list a')).toHaveText(['ada (1)']);
+  await expect(ada.page.locator('#messages .mine p')).toHaveText(['Who are you?']);
+  await expect((await device('é #<b>:*%')).page).toHaveTitle('(1) Chat');
 });
 
-test('two people chat through nginx with TLS, while a third floods the port and the leader is killed', async ({ guide, page: ada, context }) => {
+test('what two tabs wrote offline is sent once and in order after both were closed, and what came meanwhile stays unread', async ({ example, device }) => {
+  const network = new Network();
+  const [first, bob] = await Promise.all([device('ada', { prepare: network.prepare }), device('bob')]);
+  const newTab = async () => new Tab(await first.page.context().newPage()).signIn(example.url, 'ada');
+  const second = await newTab();
+  for (const tab of [first, second]) await tab.startConversation('bob');
+  await bob.startConversation('ada');
+  await bob.write('before');
+  for (const tab of [first, second]) await expect(tab.messages).toHaveText(['before']);
+
+  await network.cut();
+  const lines = ['one', 'two', 'three', 'four'];
+  for (const [at, line] of lines.entries()) await [first, second][at % 2]!.write(line);
+  for (const tab of [first, second]) await expect(tab.unsent.locator('p')).toHaveText(lines);
+  for (const tab of [first, second]) await tab.page.close();
+  await bob.write('meanwhile');
+  await expect(bob.messages).toHaveCount(2);
+
+  network.isUp = true;
+  for (const { page } of await Promise.all([newTab(), newTab()])) {
+    await expect(page.locator('.preview')).toHaveText(['You: four']);
+    await expect(page).toHaveTitle('(1) Chat');
+  }
+  await expect(bob.messages).toHaveText(['before', 'meanwhile', ...lines]);
+});
+
+test('only the owner changes a group, and the backend refuses bad requests', async ({ example, request }) => {
+  const post = (user: string, data: unknown) => request.post(`${example.url}/groups`, { params: { user }, data });
+  const { channel } = await (await post('ada', { action: 'create', title: 'a.b: *> %41' })).json();
+  const cases: [string, unknown, number][] = [
+    ['ada', { action: 'add', channel, user: 'bob' }, 200],
+    ['bob', { action: 'add', channel, user: 'eve' }, 403],
+    ['bob', { action: 'kick', channel, user: 'ada' }, 403],
+    ['eve', { action: 'add', channel: channel.replace(':ada:', ':eve:'), user: 'eve' }, 403],
+    ['ada', { action: 'add', channel: 'dm:ada:bob', user: 'eve' }, 403],
+    ['ada', { action: 'add', channel, user: { toString: 1 } }, 400],
+    ['ada', { action: 'rename', channel, user: 'bob' }, 400],
+    ['ada', { action: 'create', title: 'x'.repeat(300) }, 400],
+    ['ada', undefined, 400],
+    ['assistant', { action: 'create', title: 'mine' }, 401],
+  ];
+  for (const [user, data, status] of cases) expect((await post(user, data)).status(), JSON.stringify([user, data])).toBe(status);
+});
+
+test.describe('with a short wait', () => {
+  test.use({ mailAfterMs: 8_000 });
+
+  test('a person gets one mail for what stays unread, and none for reactions, read or deleted messages', async ({ example, device }) => {
+    const [ada, bob] = await Promise.all([device('ada'), device('bob')]);
+    await ada.startGroup('Hiking', ['bob', 'cy']);
+    await bob.open('Hiking');
+    for (const line of ['one', 'two', 'three']) await ada.write(line);
+    await expect(bob.messages).toHaveCount(3);
+    await ada.startConversation('dora');
+    await ada.write('deleted');
+    await ada.choose('deleted', 'Delete for everybody');
+    await bob.choose('two', '👍');
+    await ada.startConversation('emil');
+    await ada.write('deleted');
+    await ada.write('kept');
+    await ada.choose('deleted', 'Delete for everybody');
+    const mails = ['Mail to "cy": "3 unread messages in Hiking"', 'Mail to "emil": "1 unread message from ada"'];
+    await expect.poll(() => example.mails).toEqual(mails);
+
+    const emil = await device('emil');
+    await emil.open('ada');
+    await expect(ada.page.locator('#messages small')).toContainText('Read');
+    await emil.page.close();
+    await ada.write('later');
+    await expect.poll(() => example.mails.length).toBeGreaterThan(2);
+    await example.untilJobsHaveEnded();
+    expect(example.mails).toEqual([...mails, mails[1]]);
+  });
+});
+
+test('two people chat through nginx with TLS, while a third floods the port and the leader is killed', async ({ example, browser }) => {
   test.skip(process.platform !== 'linux' || (!NGINX && process.env.CI !== 'true'), 'needs nginx and a second loopback address');
   test.slow();
-  const [{ cluster }, [app, tls], bob] = [guide, guide.appPorts, await context.newPage()];
-  await guide.run('openssl', .../sudo openssl (.*)/.exec(GUIDE)![1]!.split(' '));
+  const [{ cluster }, [app, tls]] = [example, example.appPorts];
+  const context = await browser.newContext({ ignoreHTTPSErrors: true });
+  const [ada, bob] = [new Tab(await context.newPage()), new Tab(await context.newPage())];
+  await example.run('openssl', .../sudo openssl (.*)/.exec(GUIDE)![1]!.split(' '));
   await startAppNginx(cluster, { tls, app, backend: cluster.ports.proxy });
-  const flood = new Flood(tls, await guide.run(WIBER, 'token', 'eve'), 'dm:ada:eve');
+  const flood = new Flood(tls, await example.run('wiber', 'token', 'eve'), 'dm:ada:eve');
   try {
     await expect.poll(() => [...flood.refusals], { timeout: 60_000 }).toContain(429);
-    await ada.goto(`https://localhost:${tls}/?user=ada#bob`);
-    await bob.goto(`https://localhost:${tls}/?user=bob#ada`);
-    await expect(ada.locator('#present')).toHaveText('is here', { timeout: 60_000 });
-    await expect(ada.getByRole('link', { name: 'eve' })).toBeVisible();
+    await (await ada.signIn(`https://localhost:${tls}`, 'ada')).startConversation('bob');
+    await (await bob.signIn(`https://localhost:${tls}`, 'bob')).startConversation('ada');
+    await expect(ada.page.locator('#subtitle')).toHaveText('Here now', { timeout: 60_000 });
+    await expect(ada.chats).toHaveText(['eve']);
 
     const leader = await leaderOf(cluster.ports.nodes);
     const lines = (name: string) => Array.from({ length: 8 }, (_, number) => `${name} ${number}`);
     const people = Object.entries({ ada, bob });
-    await Promise.all(people.map(async ([name, page]) => {
+    await Promise.all(people.map(async ([name, tab]) => {
       for (const line of lines(name)) {
-        await enter(page, 'Message', line);
+        await tab.write(line);
         if (line === 'ada 3') expect((await fetch(`${cluster.url}/cluster/node/${leader.id}/kill`, { method: 'POST' })).ok).toBe(true);
       }
     }));
-    for (const [name, page] of people) {
-      await expect(page.locator('#unsent li')).toHaveCount(0, { timeout: 60_000 });
-      await expect(page.locator('#messages .mine')).toHaveText(lines(name));
+    for (const [name, tab] of people) {
+      await expect(tab.unsent).toHaveCount(0, { timeout: 60_000 });
+      await expect(tab.page.locator('#messages .mine p')).toHaveText(lines(name));
     }
-    await expect(ada.locator('#messages li')).toHaveCount(16);
-    await expect(bob.locator('#messages li')).toHaveText(await ada.locator('#messages li').allTextContents());
+    await expect(ada.messages).toHaveCount(16);
+    await expect(bob.messages).toHaveText(await ada.messages.allTextContents());
   } finally {
     flood.stop();
+    await context.close();
   }
 });
