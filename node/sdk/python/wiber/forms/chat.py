@@ -162,7 +162,7 @@ def _refuse_constant(name: str) -> None:
 def _sender_and_data(record: Record) -> tuple[str | None, Any]:
     """Decodes a message as the users' port does. A person's record has no content type, so its content decides."""
     sender = record.headers.get("sender")
-    if record.body and not record.text:
+    if record.body != record.text.encode():
         return sender, record.body
     is_plain = (type_of(record.headers) or "").lower().startswith("text/plain")
     if is_plain and not record.text.lstrip().startswith(("{", "[")):

@@ -149,7 +149,7 @@ export function messageOf(record: StoredRecord): ChatMessage {
 /** Decodes a message as the users' port does. A person's record has no content type, so its content decides. */
 function senderAndData(record: StoredRecord): [string | null, unknown] {
   const sender = record.headers.sender ?? null;
-  if (!record.text && record.body.length > 0) return [sender, record.body];
+  if (!Buffer.from(record.text).equals(record.body)) return [sender, record.body];
   const isPlain = /^text\/plain/i.test(typeOf(record.headers) ?? "");
   if (isPlain && !/^\s*[[{]/.test(record.text)) return splitSender(record, sender);
   try {
