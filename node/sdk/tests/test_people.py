@@ -1,18 +1,28 @@
-"""Tests that Python, TypeScript and the `wiber` command agree on tokens and on the names of conversations."""
+"""Tests that Python, TypeScript and the `wiber` command agree on tokens and on the names of conversations, and tests
+Python's `Chat`. `chat.test.mts` tests the same for TypeScript.
+"""
 
+import asyncio
 import base64
 import hmac
 import json
+import queue
 import random
 import string
 import subprocess
+import sys
 import time
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
+from urllib.request import urlopen
 
 import pytest
 import wiber
-from nodes import SDK
+from conftest import Start
+from nodes import BINARIES, PATIENCE, SDK, Nodes, wait_for
 
 SECRET = "é" * 16
 KEY_FILES = json.loads((SDK / "tests/key-files.json").read_text())
@@ -76,6 +86,19 @@ def test_a_token_that_no_gateway_would_take_is_not_signed() -> None:
             wiber.user_token(user, secret, ttl=ttl)
 
 
+def test_a_token_names_only_known_calls() -> None:
+    def calls_in(token: str | None) -> object:
+        return json.loads(base64.urlsafe_b64decode(f"{token}".split(".")[1] + "=="))["calls"]
+
+    given: list[Any] = [["leave", "delete"], ["kick"], "leave"]
+    signed, *refused = in_typescript("userToken", [["ada", SECRET, {"calls": calls}] for calls in given])
+    assert calls_in(signed) == calls_in(wiber.user_token("ada", SECRET, calls=given[0])) == given[0]
+    assert refused == [None, None]
+    for calls in given[1:]:
+        with pytest.raises(ValueError, match="calls is a list with some of participants"):
+            wiber.user_token("ada", SECRET, calls=calls)
+
+
 def sign_in_both(files: list[bytes]) -> list[tuple[str, str]]:
     """Returns the token or the error of Python and of TypeScript for each file."""
 
@@ -129,3 +152,247 @@ def test_random_secrets_need_no_mark() -> None:
     django = string.ascii_lowercase + string.digits + "!@#$%^&*(-_=+)"
     for alphabet in "0123456789abcdef", letters + "+/", letters + "-_", django:
         wiber.user_token("ada", "\n".join("".join(source.choices(alphabet, k=50)) for _ in range(1_000)))
+
+
+def started(node: Nodes, log_format: int = 7) -> wiber.Chat:
+    node.start()
+    wait_for("the log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= log_format)
+    return wiber.Chat(client=wiber.Client(node.addresses, timeout=PATIENCE))
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Nodes]:
+    """One node that is not started yet."""
+    node = Nodes(tmp_path, 1)
+    yield node
+    node.end()
+
+
+@pytest.fixture
+def chat(node: Nodes) -> wiber.Chat:
+    return started(node)
+
+
+def code_of(call: Callable[[], object]) -> str:
+    with pytest.raises(wiber.Refused) as refused:
+        call()
+    return refused.value.code
+
+
+def test_a_message_returns_with_its_sender_and_its_type(chat: wiber.Chat, node: Nodes) -> None:
+    topic = wiber.conversation("Ada L", "100%")
+    values = ["hi", "42", '{"a":1}', "Ada L: two\nlines ü ", "--quiet", {"a": [1, None]}, 42, None]
+    assert [chat.send(topic, "Ada L", value).offset for value in values] == list(range(1, 9))
+    with wiber.Client(node.addresses) as client:
+        client.publish(topic, "7", headers={"sender": "system"})
+        for published in "100%: typed", "eve: forged", "[1]", b"\xff":
+            client.publish(topic, published)
+    others = [("system", "7"), ("100%", "typed"), (None, "eve: forged"), (None, [1]), (None, b"\xff")]
+    messages = chat.history(topic)
+    assert [(of.sender, of.data) for of in messages] == [*(("Ada L", value) for value in values), *others]
+    assert chat.history(topic, before=4, limit=2) == messages[1:3]
+    assert chat.history(topic, before=1) == []
+    assert abs(messages[0].time - datetime.now(timezone.utc)) < timedelta(seconds=PATIENCE)
+
+
+def test_a_list_has_conversations_and_rooms_with_their_markers(chat: wiber.Chat) -> None:
+    topic = wiber.conversation("ada", "bob")
+    chat.send(topic, "ada", "one")
+    chat.send(topic, "ada", "two")
+    for is_repeat in False, True:
+        assert chat.send(topic, "bob", "late", id="m", seen=1) == wiber.Sent("m", 3, is_repeat)
+    chat.add_participant("team", "bob")
+    chat.send("team", "bob", "hello")
+    assert chat.send(topic, "ada", {"like": 3}, seen=2, quiet=True).offset == 4
+    assert [of.quiet for of in chat.history(topic)] == [False, False, False, True]
+
+    first = chat.conversations("bob", limit=1)
+    second = chat.conversations("bob", after=first.next_after)
+    [room], [direct] = first.items, second.items
+    assert room == wiber.Conversation("team", True, None, 1, False, 1, 1, None, 0, room.last)
+    assert direct == wiber.Conversation(topic, False, "ada", None, False, 4, 1, 2, 1, direct.last)
+    assert direct.last and (direct.last.offset, direct.last.sender, direct.last.text) == (3, "bob", "late")
+    assert abs(direct.last.time - datetime.now(timezone.utc)) < timedelta(seconds=PATIENCE)
+    assert second.next_after is None
+    assert [chat.conversation(of, "bob") for of in ("team", topic, "dm:bob:eve")] == [room, direct, None]
+    assert chat.conversation("team", "ada") is None
+    # The marker also moves over bob's own message at offset 3.
+    assert [chat.mark_read(topic, "bob", 2), chat.mark_read(topic, "bob"), chat.mark_read("team", "bob")] == [3, 4, 1]
+    with pytest.raises(wiber.UnknownSeen):
+        chat.send(topic, "bob", "early", seen=99)
+    with pytest.raises(wiber.Conflict):
+        chat.send(topic, "bob", "other", id="m")
+
+
+def test_only_a_participant_with_the_right_writes_in_a_room(chat: wiber.Chat) -> None:
+    ada = chat.add_participant("team", "Ada L")
+    assert ada == wiber.Participant("Ada L", ["sub", "pub", "hst", "prs"], "since_joining", 0, 0)
+    chat.send("team", "Ada L", "hello")
+    bob = chat.add_participant("team", "bob", allow=["sub", "hst"], history="all")
+    assert bob == wiber.Participant("bob", ["sub", "hst"], "all", 1, 1)
+    assert chat.add_participant("vault", "bob", allow=[]).allow == []
+    first = chat.participants("team", limit=1)
+    assert ([of.user for of in first.items], first.count) == (["Ada L"], 2)
+    assert chat.participants("team", after=first.next_after) == wiber.ParticipantPage([bob], None, 2)
+    assert chat.rooms(limit=1) == wiber.Page([wiber.Room("team", 2, 1)], "team")
+    assert chat.rooms(after="team") == wiber.Page([wiber.Room("vault", 1, 0)], None)
+    assert [chat.remove_participant("team", "Ada L") for _ in range(2)] == [True, False]
+    for person in "Ada L", "bob":
+        with pytest.raises(wiber.NotPermitted):
+            chat.send("team", person, "let me in")
+    assert code_of(lambda: chat.participants("nowhere")) == "not_a_room"
+
+
+def test_a_blocked_person_cannot_write(chat: wiber.Chat) -> None:
+    async def talk(topic: str) -> None:
+        await chat.asend(topic, "eve", "hi")
+        assert [await chat.ablock("Ada L", "eve") for _ in range(2)] == [True, False]
+        with pytest.raises(wiber.NotPermitted):
+            await chat.asend(topic, "eve", "hi again")
+        assert [of.blocked for of in (await chat.aconversations("Ada L")).items] == [True]
+        assert [await chat.aunblock("Ada L", "eve") for _ in range(2)] == [True, False]
+        assert (await chat.asend(topic, "eve", "sorry")).offset == 2
+
+    asyncio.run(talk(wiber.conversation("Ada L", "eve")))
+
+
+def test_a_deleted_message_leaves_only_a_notice(chat: wiber.Chat) -> None:
+    topic = wiber.conversation("ada", "bob")
+    for text in "one", "two", "three":
+        chat.send(topic, "ada", text)
+    assert [chat.delete_message(topic, offset) for offset in (1, 3, 3)] == [True, True, False]
+    messages = chat.history(topic)
+    seen = [(of.offset, of.sender, of.quiet, of.deletes) for of in messages]
+    assert seen == [(2, "ada", False, None), (4, None, True, 1), (5, None, True, 3)]
+    assert [chat.message(topic, offset) for offset in (1, 2, 3, 99)] == [None, messages[0], None, None]
+    assert code_of(lambda: chat.delete_message(topic, 99)) == "no_such_message"
+
+
+def test_erasing_a_user_spares_the_rooms_and_other_people(chat: wiber.Chat, node: Nodes) -> None:
+    async def write_to_more_than_a_page() -> None:
+        await asyncio.gather(*(chat.asend(wiber.conversation("eve", f"u{at}"), "eve", "hi") for at in range(201)))
+
+    asyncio.run(write_to_more_than_a_page())
+    for person in "ada", "bob", "eve":
+        chat.add_participant("team", person)
+        chat.send("team", person, "hello")
+    chat.block("ada", "eve")
+    chat.remove_user("eve")
+    now, [removal] = time.time(), json.loads(node.ask("REMOVED eve")[0].split(" ", 2)[2])
+    assert 0 < removal["at_ms"] <= int(now) * 1000
+
+    assert chat.erase_user("eve", rooms=True) == wiber.Erased(conversations=201, rooms=1, blocks=1, messages=1)
+    assert chat.erase_user("bob") == wiber.Erased(conversations=0, rooms=1, blocks=0, messages=0)
+    assert chat.conversations("eve").items == []
+    assert [of.sender for of in chat.history("team") if not of.deletes] == ["ada", "bob"]
+
+    for other in "kept", "lost":
+        chat.send(wiber.conversation("ada", other), "ada", "hi")
+    node.ask("TOPIC dm:ada:kept --set --deny-delete yes")
+    with pytest.raises(wiber.Refused, match="delete_denied: dm:ada:kept"):
+        chat.erase_user("ada")
+    assert [of.topic for of in chat.conversations("ada").items] == ["dm:ada:kept"]
+
+
+def test_before_format_7_conversations_work_and_rooms_are_refused(node: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", "6")
+    chat = started(node, 6)
+    node.ask("PUB dm:ada:bob ada: hi")
+    assert [of.unread for of in chat.conversations("bob").items] == [1]
+    assert code_of(lambda: chat.add_participant("team", "ada")) == "needs_upgrade"
+    assert chat.erase_user("ada") == wiber.Erased(conversations=1, rooms=0, blocks=0, messages=0)
+
+
+def test_a_wrong_argument_is_refused_before_it_becomes_a_command(chat: wiber.Chat) -> None:
+    wrong: Any = "1\nPING"
+    calls: list[Callable[[], object]] = [
+        lambda: chat.send("team", "", "hi"),
+        lambda: chat.send("team.>", "ada", "hi"),
+        lambda: chat.send("team", "ada", b"bytes"),
+        lambda: chat.send("team", "ada", "hi", id=wrong),
+        lambda: chat.send("team", "ada", "hi", seen=wrong),
+        lambda: chat.mark_read("team", "ada", -1),
+        lambda: chat.conversations("ada", after=wrong),
+        lambda: chat.add_participant("team", "ada", allow=[wrong]),
+        lambda: chat.add_participant("team", "ada", history=wrong),
+    ]
+    for call in calls:
+        with pytest.raises((TypeError, ValueError)):
+            call()
+
+
+def test_a_job_of_the_app_queue_calls_the_task_message(chat: wiber.Chat, node: Nodes, start: Start) -> None:
+    (node.folder / "secret").write_text(SECRET)
+    flags = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --app-queue heard"
+    gateway = start(str(BINARIES / "wiber-gateway"), f"--config={node.config}", *flags.split())
+    address = urlsplit(gateway.await_line("Wiber for users:")).netloc
+    # The gateway is healthy only after the queue has its position. Earlier messages get no job.
+    wait_for("a healthy gateway", lambda: urlopen(f"http://{address}/healthz").status == 200)
+    client, heard = wiber.Client(node.addresses), queue.SimpleQueue[tuple[object, ...]]()
+    jobs = wiber.Queue("heard", client=client)
+
+    @jobs.task(name="message")
+    def hear(channel: str, offset: int, user: str | None) -> None:
+        found = chat.message(channel, offset)
+        heard.put((channel, user, found and found.data))
+
+    with wiber.Worker(jobs):
+        chat.send("dm:ada:bob", "ada", "hi")
+        assert heard.get(timeout=PATIENCE) == ("dm:ada:bob", "ada", "hi")
+        client.publish("dm:ada:bob", "from nobody")
+        assert heard.get(timeout=PATIENCE) == ("dm:ada:bob", None, "from nobody")
+
+
+#: Each program sends numbers from 0 up, many at a time, until the file `stop` exists. Then it prints their offsets.
+PYTHON_SENDER = """
+import asyncio, json, os, wiber
+async def main(chat, offsets):
+    while not os.path.exists("stop"):
+        numbers = range(len(offsets), len(offsets) + 20)
+        offsets += [of.offset for of in await asyncio.gather(*(chat.asend("team", "py", at) for at in numbers))]
+        print("round", flush=True)
+    print("offsets", json.dumps(offsets))
+asyncio.run(main(wiber.Chat(client=wiber.Client(timeout=60)), []))
+"""
+TYPESCRIPT_SENDER = """
+const { Chat, Client } = require(process.env.LIBRARY);
+(async (chat, offsets) => {
+  while (!fs.existsSync("stop")) {
+    const sends = Array.from({ length: 20 }, (_, at) => chat.send("team", "ts", offsets.length + at));
+    offsets.push(...(await Promise.all(sends)).map((of) => of.offset));
+    console.log("round");
+  }
+  console.log("offsets", JSON.stringify(offsets));
+})(new Chat({ client: new Client({ timeoutMs: 60_000 }) }), []);
+"""
+
+
+def test_both_libraries_store_each_send_once_through_killed_nodes(nodes: Nodes, start: Start) -> None:
+    chat = started(nodes)
+    for person in "py", "ts":
+        chat.add_participant("team", person)
+    senders = {
+        "py": start(sys.executable, "-c", PYTHON_SENDER, WIBER_ADDR=nodes.addresses),
+        "ts": start("node", "-e", TYPESCRIPT_SENDER, WIBER_ADDR=nodes.addresses, LIBRARY=str(SDK / "typescript")),
+    }
+
+    def await_progress() -> None:
+        rounds = {sender: len(sender.said("round")) for sender in senders.values()}
+        wait_for("further sends", lambda: all(len(of.said("round")) > count + 1 for of, count in rounds.items()))
+
+    for at in range(3):
+        await_progress()
+        nodes.kill(at)
+        await_progress()
+        nodes.start(at)
+    (nodes.folder / "stop").touch()
+    answered = {
+        offset: (person, number)
+        for person, sender in senders.items()
+        for number, offset in enumerate(json.loads(sender.await_line("offsets")))
+    }
+    stored, before = dict[int, tuple[str | None, int]](), None
+    while page := chat.history("team", before=before, limit=1_000):
+        stored.update((of.offset, (of.sender, of.data)) for of in page)
+        before = page[0].offset
+    assert stored == answered
