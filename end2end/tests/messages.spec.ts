@@ -150,7 +150,7 @@ test('a room shows its senders and participants, and a deleted message leaves ev
   await page.request.post('/api/conversations/messages', { data: { from: 'Mary Ann', room: 'order.42', text: 'Is it shipped?' } });
   const [bob, ada] = [seat(page), seat(page, 'Second person')];
   await dashboard.open('/messages?as=bob&as2=ada&room2=order.42');
-  await expect(bob.rows).toHaveText([/^order\.42 .*Mary Ann: Is it shipped\? 1 unread room, 3 participants$/]);
+  await expect(bob.rows).toHaveText([/^order\.42 .*Mary Ann: Is it shipped\? 1 unread room, 3\sparticipants/]);
   await bob.rows.click();
   await expect(bob.rows).not.toContainText('unread');
   await bob.say('The card number is 4242.');

@@ -70,13 +70,14 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
     cluster.expect_refusal("users erase ada", 2, "unless you add --rooms");
     let said = cluster.ok("users erase ada --yes");
     assert!(
-        said.contains("out of 1 room; their messages there stay") && said.contains("dropped 1 block"),
+        said.contains("out of 1\u{a0}room; their messages there stay")
+            && said.contains("dropped 1\u{a0}block"),
         "{said}"
     );
     assert!(
         cluster
             .ok("users erase ada --rooms --yes")
-            .contains("1 room message of ada")
+            .contains("1\u{a0}room message of ada")
     );
 
     // An imported notice would name the offset 1, which the import gives to another message.
