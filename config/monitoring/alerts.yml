@@ -183,6 +183,15 @@ groups:
           summary: "The cluster {{ $labels.job }} uses 80% or more of its limit of {{ $labels.limit }}."
           description: "Delete some, or raise limits.max_{{ $labels.limit }} in cluster.yaml. The limits of sleeping jobs, steps and children are fixed: let jobs end, or cancel them."
 
+      - alert: WiberNearRoomLimit
+        expr: max by (job) (wiber_room_rows / (wiber_room_rows_max > 0)) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster {{ $labels.job }} uses 80% or more of its limit of rooms, participants and blocks."
+          description: "Delete the topics of old rooms, or raise limits.max_tracked_records in cluster.yaml."
+
       - alert: WiberSlowDisk
         expr: histogram_quantile(0.99, rate(wiber_flush_duration_seconds_bucket[5m])) > 0.1
         for: 10m

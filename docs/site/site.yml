@@ -74,6 +74,7 @@ nav:
       - topics.md
       - conversations.md
       - chat.md
+      - rooms.md
       - app-port.md
       - time.md
       - Write a program:

@@ -1,6 +1,8 @@
 //! The flag `--app-queue`, which gives each message of a conversation or a room a job.
 
-use tokio::sync::watch;
+use std::time::Duration;
+
+use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, calls::CallError};
 use wiber_protocol::rooms::check_room;
@@ -21,6 +23,18 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
 /// Turns true when the first attempt to give the queue its position has succeeded or was refused. Until then, a message
 /// might get no job.
 pub(crate) type AppQueueBegun = watch::Receiver<bool>;
+
+/// How long the gateway waits for the position before it reports its nodes as started, and before it serves a cluster that
+/// may be running already.
+pub(crate) const POSITION_AFTER_START: Duration = Duration::from_secs(5);
+pub(crate) const POSITION_BEFORE_SERVING: Duration = Duration::from_secs(2);
+
+/// Returns whether the queue has [begun](AppQueueBegun) within `patience`.
+pub(crate) async fn await_position(begun: &AppQueueBegun, patience: Duration) -> bool {
+    timeout(patience, begun.clone().wait_for(|begun| *begun))
+        .await
+        .is_ok()
+}
 
 impl AppQueueOptions {
     /// Adds jobs until the gateway closes.

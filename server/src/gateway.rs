@@ -13,7 +13,7 @@ use wiber_telemetry::log::LogFormat;
 
 use crate::{
     app_port::{AppPort, AppPortError, AppPortOptions, GatewayParts},
-    app_queue::AppQueueOptions,
+    app_queue::{AppQueueOptions, POSITION_AFTER_START, POSITION_BEFORE_SERVING, await_position},
     cluster::Cluster,
     connection_limits::ConnectionLimits,
     connections::{Connection, Connections},
@@ -279,10 +279,15 @@ impl Gateway {
         let messages = Messages::new(&client, cluster.clone(), Connection::new(&connections, None));
         let sockets = Sockets::new(self.ping_interval, closing.clone());
         let app_queue = self.app_queue.start(client.clone(), &closing);
+        if start_nodes.is_none() {
+            closing
+                .run_until_cancelled(await_position(&app_queue, POSITION_BEFORE_SERVING))
+                .await;
+        }
         let started = self.app_port.zip(of_users).map(|(port, connections)| {
             port.start(GatewayParts {
                 client: client.clone(),
-                app_queue,
+                app_queue: app_queue.clone(),
                 messages: messages.clone(),
                 cluster: cluster.clone(),
                 connections,
@@ -326,6 +331,9 @@ impl Gateway {
         if let Some(tell) = start_nodes
             && let Some(started) = closing.run_until_cancelled(supervisor.start_local()).await
         {
+            closing
+                .run_until_cancelled(await_position(&app_queue, POSITION_AFTER_START))
+                .await;
             // Ignore the error: the receiver is dropped only during a shutdown.
             let _ = tell.send(started);
         }

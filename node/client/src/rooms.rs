@@ -119,11 +119,10 @@ impl Client {
     }
 
     async fn set_block(&self, user: &str, other: &str, holds: bool) -> Result<bool, RoomError> {
-        let (blocker, blocked) = (user.to_owned(), other.to_owned());
         self.call_as_backend(
             Call::Block {
-                blocker,
-                blocked,
+                blocker: user.to_owned(),
+                blocked: other.to_owned(),
                 holds,
                 is_own: false,
             },

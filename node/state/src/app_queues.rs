@@ -16,21 +16,28 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// A generous size of a saved row.
-const ROW_BYTES: u64 = 2 * wiber_protocol::record::MAX_TOPIC_BYTES as u64 + 16;
+/// A generous size of a saved row without its names.
+const ROW_BYTES: usize = 16;
+
+type Key = (Arc<str>, Arc<str>);
+
+fn row_bytes((queue, topic): &Key) -> usize {
+    ROW_BYTES + queue.len() + topic.len()
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct AppQueues {
     /// The log entry from which on each queue gets jobs.
     queues: Journaled<Arc<str>, u64>,
     /// By queue and topic.
-    waiting: Journaled<(Arc<str>, Arc<str>), u64>,
+    waiting: Journaled<Key, u64>,
+    waiting_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AppQueueChanges {
     queues: Changes<Arc<str>, u64>,
-    waiting: Changes<(Arc<str>, Arc<str>), u64>,
+    waiting: Changes<Key, u64>,
 }
 
 wire! { Compact: struct AppQueueChanges { queues, waiting } }
@@ -70,6 +77,7 @@ impl AppQueues {
         for queue in self.queues.keys() {
             let key = (queue.clone(), topic.clone());
             if !self.waiting.contains_key(&key) {
+                self.waiting_bytes += row_bytes(&key);
                 self.waiting.insert(key, offset);
             }
         }
@@ -89,17 +97,23 @@ impl AppQueues {
         if advance.to > topics.high_watermark(&advance.channel)
             || mutant::is_broken(Mutant::AnnouncementSkipsMessages)
         {
-            self.waiting.remove(&key);
+            self.remove(&key);
         } else {
-            self.waiting.insert(key, advance.to);
+            self.waiting.edit(&key, |first| *first = advance.to);
+        }
+    }
+
+    fn remove(&mut self, key: &Key) {
+        if self.waiting.remove(key).is_some() {
+            self.waiting_bytes -= row_bytes(key);
         }
     }
 
     /// Forgets a topic that is being deleted, which may be one of the queues. Returns false if `work` has run out first.
     pub(crate) fn forget_topic(&mut self, name: &Arc<str>, work: &mut WorkBudget) -> bool {
         self.queues.remove(name);
-        for queue in self.queues.keys() {
-            self.waiting.remove(&(queue.clone(), name.clone()));
+        for queue in self.queues.keys().cloned().collect::<Vec<_>>() {
+            self.remove(&(queue, name.clone()));
         }
         loop {
             let Some(topic) = self.waiting(name, "").next().map(|(topic, _)| topic.clone()) else {
@@ -108,12 +122,16 @@ impl AppQueues {
             if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
             }
-            self.waiting.remove(&(name.clone(), topic));
+            self.remove(&(name.clone(), topic));
         }
     }
 
     pub(crate) fn add(&mut self, changes: AppQueueChanges) {
         self.queues.replay(changes.queues);
+        for (key, first) in &changes.waiting {
+            self.waiting_bytes += row_bytes(key) * usize::from(first.is_some());
+            self.waiting_bytes -= row_bytes(key) * usize::from(self.waiting.contains_key(key));
+        }
         self.waiting.replay(changes.waiting);
     }
 
@@ -136,10 +154,19 @@ impl AppQueues {
     }
 
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        (self.queues.len() as u64 + self.waiting_count()) * ROW_BYTES
+        (self.waiting_bytes
+            + self
+                .queues
+                .keys()
+                .map(|queue| ROW_BYTES + queue.len())
+                .sum::<usize>()) as u64
     }
 
     pub(crate) fn check(&self, topics: &Topics) -> CheckResult {
+        Invariant::Rooms.require(
+            self.waiting_bytes == self.waiting.keys().map(row_bytes).sum::<usize>(),
+            &[],
+        )?;
         // The rows of a queue that is being deleted can outlive their topics.
         let mut rows = self.waiting.iter().filter(|((queue, _), _)| self.contains(queue));
         rows.try_for_each(|((queue, name), first)| {

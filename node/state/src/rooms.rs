@@ -20,7 +20,7 @@ use crate::{
     invariant::CheckResult,
     journal::{Changes, Journaled},
     mutant::{self, Mutant},
-    participant::{Participant, Quiet, Sent},
+    participant::{Participant, Quiet, Ranges, Sent},
 };
 
 /// Generous sizes of a saved row without its names, and of one range of offsets.
@@ -33,7 +33,7 @@ pub(crate) struct Room {
     pub participants: u64,
     /// The log entry of the last change that may have taken somebody's access away.
     pub access_index: u64,
-    /// The senders of the messages up to this offset are unknown. `None` until the topic's first participant joins.
+    /// The senders of the messages up to this offset are unknown or forgotten. `None` until the topic's first participant joins.
     pub untracked_end: Option<u64>,
     pub quiet: Quiet,
 }
@@ -53,7 +53,7 @@ impl RoomRow {
             .participant
             .own_messages()
             .into_iter()
-            .flat_map(|own| own.exact());
+            .flat_map(Ranges::exact);
         Participation {
             grant: self.grant,
             joined_after: self.joined_after,
@@ -244,8 +244,8 @@ impl Rooms {
             || self.blocks.with_first(person, None).next().is_some()
     }
 
-    pub fn blocks(&self, blocker: &str, blocked: &str) -> bool {
-        self.blocks.get(blocked, blocker).is_some()
+    pub fn blocks(&self, blocker: &str, other: &str) -> bool {
+        self.blocks.get(other, blocker).is_some()
     }
 
     /// Returns, for each side of a conversation in any spelling, whether that person blocks the other one.
@@ -314,10 +314,10 @@ impl Rooms {
             room.participants += 1;
             untracked_end = *room.untracked_end.get_or_insert(end);
         });
-        let sent = self
-            .former
-            .remove(room, person)
-            .unwrap_or(Sent::any_up_to(untracked_end));
+        let sent = match self.former.remove(room, person) {
+            Some(sent) if untracked_end == 0 => sent,
+            former => Sent::any_up_to(untracked_end.max(former.map_or(0, |sent| sent.last))),
+        };
         let row = RoomRow {
             grant,
             joined_after: end,
@@ -384,15 +384,15 @@ impl Rooms {
     pub(crate) fn set_block(
         &mut self,
         blocker: &Arc<str>,
-        blocked: &Arc<str>,
+        other: &Arc<str>,
         holds: bool,
         log_index: u64,
     ) -> bool {
-        let is_change = self.blocks(blocker, blocked) != holds;
+        let is_change = self.blocks(blocker, other) != holds;
         if is_change && holds {
-            self.blocks.insert(blocked, blocker, log_index);
+            self.blocks.insert(other, blocker, log_index);
         } else if is_change {
-            self.blocks.remove(blocked, blocker);
+            self.blocks.remove(other, blocker);
         }
         is_change
     }

@@ -7,6 +7,7 @@ mod priorities;
 mod random_log;
 mod released;
 mod restores;
+mod rooms;
 mod saved;
 mod schedules;
 mod settings;

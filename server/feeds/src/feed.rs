@@ -102,6 +102,8 @@ struct State {
     ending: Option<EndReason>,
     /// For the feed of a pattern: how often records were deleted before the feed received them.
     deletions: u32,
+    /// The position after the newest notice of a deleted message.
+    after_notice: u64,
     /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
     /// key and the readers of all keys.
     sleepers: BTreeMap<SeatId, (Waker, Option<Arc<AtomicU64>>)>,
@@ -158,6 +160,7 @@ impl Feed {
             is_stale: false,
             ending: None,
             deletions: 0,
+            after_notice: 0,
             sleepers: BTreeMap::new(),
             last_seat: 0,
         })))
@@ -170,17 +173,19 @@ impl Feed {
         }
         state.next = position + 1;
         state.numbering.latest = state.numbering.latest.max(record.log_index);
-        // A deleted message leaves the memory at once. A reader that has not got so far reads on from the log.
         if let Some(offset) = record
             .headers
             .get(HEADER_DELETED)
             .and_then(|offset| offset.parse::<u64>().ok())
-            && let Some((deleted, _)) = (state.records.iter().rev())
-                .find(|(_, kept)| kept.offset == offset && kept.topic == record.topic)
         {
-            let deleted = *deleted;
-            state.drop_through(deleted);
-            state.take_sleepers(.., &mut wakers);
+            state.after_notice = position + 1;
+            // The deleted message leaves the memory at once. A reader that has not got so far reads on from the log.
+            let deleted =
+                (state.records.iter()).rfind(|(_, kept)| kept.offset == offset && kept.topic == record.topic);
+            if let Some(&(deleted, _)) = deleted {
+                state.drop_through(deleted);
+                state.take_sleepers(.., &mut wakers);
+            }
         }
         state.records.push_back((position, record));
         wake(state, wakers);
@@ -317,6 +322,12 @@ impl FeedCursor {
             deletions,
             failures,
         }
+    }
+
+    /// Returns the position up to which a node must have the topic before it serves this reader a page. A node that is
+    /// further behind could serve a message that is known to be deleted.
+    pub(crate) fn required_end(&self) -> u64 {
+        self.floor.max(self.feed.0.lock().after_notice)
     }
 
     /// For a reader that is loading a page: completes if it must be told that the feed is stale.

@@ -115,7 +115,7 @@ impl RoomRows {
                 }
                 RoomChange::Left { person } => self.set(&event.topic, person, None),
                 RoomChange::Message { is_quiet, .. } => {
-                    _ = newest.insert((&event.topic, *is_quiet), event.end)
+                    _ = newest.insert((&event.topic, *is_quiet), event.end);
                 }
                 _ => {}
             }

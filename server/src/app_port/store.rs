@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     app_figures::{AppFigures, Cause},
-    app_queue::AppQueueBegun,
+    app_queue::{AppQueueBegun, await_position},
     cluster::Cluster,
     messages::Messages,
     people::{Admission, Attendance, NotAdmitted, People, PresenceGuard, SocketIdentity},
@@ -107,13 +107,9 @@ impl Store {
     /// Checks that no operator has removed the user since `issued_s`, the issue time of the user's token.
     pub(super) async fn admit(&self, user: &User, issued_s: Option<i64>) -> Result<Admission, Refusal> {
         // An earlier message would get no job.
-        let begun = timeout(
-            MAX_WAIT_FOR_PLACE,
-            self.app_queue.clone().wait_for(|begun| *begun),
-        )
-        .await
-        .is_ok();
-        begun.then_some(()).ok_or(Refusal::UNAVAILABLE)?;
+        if !await_position(&self.app_queue, MAX_WAIT_FOR_PLACE).await {
+            return Err(Refusal::UNAVAILABLE);
+        }
         let _place = self.place_for_call(false).await?;
         self.people
             .admit(user.name(), issued_s)

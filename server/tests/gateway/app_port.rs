@@ -11,5 +11,6 @@ mod recovery;
 mod relaying;
 mod rig;
 mod rights;
+mod rooms;
 mod staleness;
 mod tokens;

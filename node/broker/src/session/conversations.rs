@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_protocol::{
+    calls::Summary,
     conversation::{ConversationPage, side_of},
     line::{Consistency, ConversationQuery},
 };
@@ -89,6 +90,24 @@ impl Session {
             walk.page(query).await
         };
         page.conversations = summaries::rows_of(&replica, &query.person, &topics, &mut 0).await?;
+        if let Some(topic) = query
+            .topic
+            .as_deref()
+            .filter(|_| query.rooms && page.conversations.is_empty())
+        {
+            // Two people who have no message yet still have a row if the person blocks the other.
+            let blocks = replica.state.read().rooms.blocks_in(topic);
+            let empty = Summary {
+                topic: topic.into(),
+                high_watermark: 0,
+                read: [0; 2],
+                unread: [0; 2],
+                blocks,
+                last: None,
+            };
+            page.conversations
+                .extend(empty.for_person(&query.person).filter(|row| row.blocked));
+        }
         Ok(page)
     }
 }

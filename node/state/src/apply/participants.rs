@@ -105,7 +105,7 @@ impl State {
                 record.header(HEADER_QUIET).is_some(),
             );
             self.move_marker(&record.topic, person, |row, _| {
-                row.mark_sent(offset, seen, is_quiet)
+                row.mark_sent(offset, seen, is_quiet);
             });
         }
     }

@@ -90,6 +90,11 @@ impl State {
                     .is_some_and(|topic| topic.created_index == *created);
                 if is_same {
                     self.rooms.forget_messages(name, person, *below);
+                    // If the person returns, the search for a late repeat must still reach the notices.
+                    let last = below.saturating_sub(1).min(self.topics.high_watermark(name));
+                    self.rooms.edit(name, |room| {
+                        room.untracked_end = room.untracked_end.map(|end| end.max(last));
+                    });
                 }
                 Ok(is_same)
             }
@@ -177,8 +182,8 @@ impl State {
         has_left
     }
 
-    fn check_block(&self, blocker: &str, blocked: &str, holds: bool) -> Result<(), PublishOutcome> {
-        if !holds || self.rooms.blocks(blocker, blocked) {
+    fn check_block(&self, blocker: &str, other: &str, holds: bool) -> Result<(), PublishOutcome> {
+        if !holds || self.rooms.blocks(blocker, other) {
             return Ok(());
         }
         require(
@@ -188,17 +193,15 @@ impl State {
         require(self.has_space_for_rows(1), ChatRefusal::TooManyRows)
     }
 
-    fn set_block(&mut self, blocker: &Arc<str>, blocked: &Arc<str>, holds: bool) -> bool {
-        let has_changed = self
-            .rooms
-            .set_block(blocker, blocked, holds, self.now().log_index);
-        if has_changed && let Ok(topic) = topic_of(blocker, blocked) {
-            let (blocker, blocked) = (blocker.clone(), blocked.clone());
+    fn set_block(&mut self, blocker: &Arc<str>, other: &Arc<str>, holds: bool) -> bool {
+        let has_changed = self.rooms.set_block(blocker, other, holds, self.now().log_index);
+        if has_changed && let Ok(topic) = topic_of(blocker, other) {
+            let (blocker, other) = (blocker.clone(), other.clone());
             self.note_room_change(
                 &topic.into(),
                 RoomChange::Block {
                     blocker,
-                    blocked,
+                    blocked: other,
                     holds,
                 },
             );
@@ -217,8 +220,8 @@ impl State {
         for room in &rooms {
             self.leave_room(room, person);
         }
-        for (blocker, blocked) in &blocks {
-            self.set_block(blocker, blocked, false);
+        for (blocker, other) in &blocks {
+            self.set_block(blocker, other, false);
         }
         ChatOutcome::Erased {
             rooms: rooms.len() as u64,
@@ -279,7 +282,7 @@ impl State {
         if let Some(topic) = self.topics.get(name).filter(|_| changes_quiet) {
             self.rooms.edit(name, |room| {
                 room.quiet
-                    .add(topic.high_watermark + 1, is_quiet, topic.last_log_index)
+                    .add(topic.high_watermark + 1, is_quiet, topic.last_log_index);
             });
         }
     }

@@ -78,8 +78,13 @@ async fn acquire_when_drained<F: Future>(connection: &dyn Budget, acquire: impl 
     }
 }
 
-/// Reads the first page of `offsets` from the log.
-pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64>) -> PageResult {
+/// Reads the first page of `offsets` from the log of a node that has all offsets below `required_end`.
+pub(super) async fn read(
+    wanted: ReaderSpec,
+    feed: Arc<Feed>,
+    offsets: Range<u64>,
+    required_end: u64,
+) -> PageResult {
     let turn = acquire_when_drained(&*wanted.connection, || {
         wanted.connection.acquire_catch_up_permit()
     })
@@ -89,7 +94,7 @@ pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64
     // behind the feed's node. In that case, fall back to a strong read, which waits for the lagging node or uses
     // another node.
     for consistency in [Consistency::Local, Consistency::Strong] {
-        match Box::pin(read_once(&wanted, &feed, &offsets, consistency)).await {
+        match Box::pin(read_once(&wanted, &feed, (&offsets, required_end), consistency)).await {
             Ok(Some(paged)) => return paged,
             Ok(None) => "no node has the next records yet".clone_into(&mut reason),
             Err(error) => reason = error.to_string(),
@@ -108,7 +113,7 @@ pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64
 async fn read_once(
     wanted: &ReaderSpec,
     feed: &Feed,
-    offsets: &Range<u64>,
+    (offsets, required_end): (&Range<u64>, u64),
     consistency: Consistency,
 ) -> Result<Option<PageResult>, ReadError> {
     let (connection, topic, tails) = (&wanted.connection, &*wanted.name.0, &wanted.feeds.tails);
@@ -141,5 +146,9 @@ async fn read_once(
     let records = found.records.into_iter().filter(|record| record.offset < next);
     let records = records.map(|record| Record::new(record.into(), None)).collect();
     let behind = (found.high_watermark + 1).saturating_sub(next);
-    Ok((is_same_topic && next > offsets.start).then(|| page(connection, records, next, behind)))
+    let is_current = consistency == Consistency::Strong || found.high_watermark + 1 >= required_end;
+    Ok(
+        (is_same_topic && is_current && next > offsets.start)
+            .then(|| page(connection, records, next, behind)),
+    )
 }

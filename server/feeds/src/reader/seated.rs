@@ -117,6 +117,7 @@ impl FeedReader {
                     wanted.clone(),
                     self.subscribed.feed.clone(),
                     position..until,
+                    self.seat.required_end(),
                 ));
                 return Ok(None);
             }

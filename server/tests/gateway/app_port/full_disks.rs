@@ -6,7 +6,10 @@ use serde_json::json;
 use wiber_protocol::gateway::UserOutage;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::rig::{CONVERSATION_TOPIC, Rig};
+use super::{
+    rig::{CONVERSATION_TOPIC, Rig},
+    rooms::with_calls,
+};
 use crate::home::{TestGateway, write_script};
 
 /// Users leave a fifth of each disk of 200 MiB to the backend.
@@ -56,7 +59,8 @@ fn fill(rig: &Rig, at: usize, free_bytes: u64) -> String {
 #[ignore = "needs mount namespaces: cargo test --test gateway full_disks -- --ignored"]
 fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
     let rig = rig_on_small_disks();
-    let [mut ada, mut bob, mut max] = ["ada", "bob", "max"].map(|name| rig.user(name, &json!({})));
+    let [mut ada, mut bob, mut max] = ["ada", "bob", "max"].map(|name| rig.user(name, &with_calls()));
+    rig.backend_request("PUT", "/api/rooms/group/participants/max", "{}");
     let large = "x".repeat(60_000);
     // The budget is a hundredth of the users' free space, which varies with the log's reserve. More than five messages
     // must fit, because the minimum budget already holds five.
@@ -83,6 +87,18 @@ fn users_send_while_a_majority_has_room_and_are_refused_only_for_a_while() {
     // disks are full, so the first calls may still succeed.
     let mut read = |offset| bob.call("read", &json!({"channel": CONVERSATION_TOPIC, "offset": offset}));
     assert_eq!(offsets.clone().find_map(|offset| read(offset).err()), Some(100));
+
+    // Moderation goes on, because it may be what frees the disk.
+    let changed = Ok(json!({"changed": true}));
+    assert_eq!(ada.call("block", &json!({"user": "max"})), changed);
+    assert_eq!(
+        ada.call("delete", &json!({"channel": CONVERSATION_TOPIC, "offset": 1})),
+        changed
+    );
+    assert_eq!(
+        Ok(rig.backend_request("DELETE", "/api/rooms/group/participants/max", "")),
+        changed
+    );
 
     for file in files {
         fs::remove_file(file).unwrap();

@@ -31,8 +31,10 @@ use crate::{
     },
 };
 
-/// How long a call waits for a message.
+/// How long a call waits for a message, and then for another gateway's call. Together they stay well below the time after
+/// which a gateway gives up the connection that its users share.
 const MAX_WAIT: Duration = Duration::from_secs(1);
+const MAX_WAIT_FOR_TURN: Duration = Duration::from_millis(200);
 /// One call reads records of at most this cost, so that large messages do not make it time out.
 const MAX_COST: u64 = 4_096;
 const MAX_JOBS: u64 = 512;
@@ -124,7 +126,11 @@ impl Calls {
             return Ok(false);
         }
         // The calls of several gateways take turns, so that they do not propose the same jobs.
-        let Ok(mut last_topic) = timeout(MAX_WAIT, replica.watermarks.conversations.announced.lock()).await
+        let Ok(mut last_topic) = timeout(
+            MAX_WAIT_FOR_TURN,
+            replica.watermarks.conversations.announced.lock(),
+        )
+        .await
         else {
             return Ok(false);
         };

@@ -18,7 +18,7 @@ use crate::{
     platform::pauses::yield_if_slice_used,
     replica::Replica,
     rights::SubjectUse,
-    session::{NotStored, WriteError},
+    session::{AccessError, NotStored, WriteError},
 };
 
 /// This many rows cost a user as much as one record.
@@ -49,10 +49,14 @@ impl Calls {
     /// Returns the replica, if the cluster has a log format with rooms.
     pub(super) async fn replica_with_rooms(&self) -> Result<Arc<Replica>, CallError> {
         let replica = self.replica()?;
-        if replica.log_format.current() < PARTICIPANTS_FORMAT
-            && self.session.strong_replica().await?.log_format.current() < PARTICIPANTS_FORMAT
-        {
-            return Err(Declined::NeedsFormat.into());
+        let has_rooms = || replica.log_format.current() >= PARTICIPANTS_FORMAT;
+        if !has_rooms() {
+            // A new cluster is about to get the newest format.
+            if self.session.strong_replica().await?.log_format.is_new() {
+                return Err(AccessError::NotLeader.into());
+            } else if !has_rooms() {
+                return Err(Declined::NeedsFormat.into());
+            }
         }
         Ok(replica)
     }
@@ -189,18 +193,18 @@ impl Calls {
 
     pub(super) async fn block(
         &self,
-        [blocker, blocked]: [&str; 2],
+        [blocker, other]: [&str; 2],
         holds: bool,
         is_own: bool,
     ) -> Result<bool, CallError> {
-        let topic = topic_of(blocker, blocked).map_err(WriteError::Invalid)?;
+        let topic = topic_of(blocker, other).map_err(WriteError::Invalid)?;
         let change = ChatChange::Block {
             blocker: blocker.into(),
-            blocked: blocked.into(),
+            blocked: other.into(),
             holds,
         };
         let changing = self.change(&topic, change, |state| {
-            state.rooms.blocks(blocker, blocked) == holds
+            state.rooms.blocks(blocker, other) == holds
         });
         let action = if holds { "block user" } else { "unblock user" };
         self.authorized(&topic, is_own, (action, &format!("by={blocker}")), changing)

@@ -157,6 +157,18 @@ impl Calls {
                 }
                 _ => {}
             }
+            // `apply` would find the duplicate, too. But the log would then have the deleted text again.
+            if let Some(topic) = state
+                .topics
+                .get(&new.topic)
+                .filter(|topic| has_rows && topic.has_gaps())
+                && let Some(Whereabouts::Stored { offset }) =
+                    state.message_status(&new.topic.as_str().into(), &new.id)
+                && offset >= topic.log_start_offset
+                && topic.next_stored(offset) != Some(offset)
+            {
+                return Ok(Checked::Deleted(offset));
+            }
         }
         match &new.seen {
             Some(seen) => (timeout(MAX_SEARCH_TIME, self.search(replica, new, seen, has_rows, cost)).await)
