@@ -24,7 +24,8 @@ impl Action<'_> {
         let (dice, is_conversation) = (&self.app.program.dice, people_of(self.topic).is_some());
         match dice.between(0, 100) {
             0..40 => self.send(&self.new_message()).await,
-            40..54 => self.repeat().await,
+            40..49 => self.repeat().await,
+            49..54 => self.repeat_deleted().await,
             54..62 => self.mark_read().await,
             62..75 => {
                 let offset = self.position().offset;
@@ -109,6 +110,15 @@ impl Action<'_> {
         }
         .send(&message)
         .await
+    }
+
+    async fn repeat_deleted(&self) -> Verdict {
+        let mut deleted = self.model(|of| of.deleted_messages(self.person));
+        deleted.retain(|message| message.seen.is_some());
+        match deleted.get(self.app.program.dice.index(deleted.len())) {
+            Some(message) => self.send(message).await,
+            None => Ok(()),
+        }
     }
 
     pub(super) async fn send(&self, new: &NewMessage) -> Verdict {

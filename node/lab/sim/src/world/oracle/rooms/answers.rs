@@ -15,6 +15,14 @@ impl Channel {
         self.now.end
     }
 
+    /// Returns what a person has sent since the last purge, and somebody has deleted.
+    pub(crate) fn deleted_messages(&self, person: &str) -> Vec<NewMessage> {
+        let all = self.between(self.now.trimmed, self.now.end);
+        all.filter(|(_, of)| of.notice.is_some() && of.sender.as_deref() == Some(person))
+            .map(|(_, of)| self.sent[&of.id].0.clone())
+            .collect()
+    }
+
     pub(crate) fn begin_send(&mut self, message: &NewMessage) {
         let sent = self.sent.entry(message.id.clone());
         sent.or_insert_with(|| (message.clone(), 0)).1 += 1;
