@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, calls::CallError};
-use wiber_protocol::rooms::check_room;
+use wiber_protocol::{calls::Declined, rooms::check_room};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AppQueueOptions {
@@ -20,8 +20,8 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
         .map_err(|_| "this is no topic's name, or is a pattern, a conversation or one of Wiber's own topics")
 }
 
-/// Turns true when the first attempt to give the queue its position has succeeded or was refused. Until then, a message
-/// might get no job.
+/// Turns true when the queue is known to have its position. Until then, a message might get no job. Also turns true if
+/// the cluster's log format has no positions, because users must be served during an upgrade.
 pub(crate) type AppQueueBegun = watch::Receiver<bool>;
 
 /// How long the gateway waits for the position before it reports its nodes as started, and before it serves a cluster that
@@ -58,8 +58,13 @@ impl AppQueueOptions {
                     }
                     None => tracing::info!("messages get their jobs in the queue {queue} again"),
                 }
+                if matches!(
+                    failure,
+                    None | Some(CallError::OldNodes | CallError::Declined(Declined::NeedsFormat))
+                ) {
+                    begun.send_if_modified(|begun| !std::mem::replace(begun, true));
+                }
                 reported = failure;
-                begun.send_if_modified(|begun| !std::mem::replace(begun, true));
             };
             wiber_feeds::announce_messages(&client, &queue, tell).await;
         }));

@@ -37,7 +37,7 @@ enum Action {
     /// List all rooms. This is the default; `wiber dm list NAME` lists those of one person
     #[command(after_help = exit_codes!("if a majority answered", "if not"))]
     List,
-    /// Add participants, or replace their rights. The first one makes the topic a room, in which tokens grant nothing
+    /// Add participants, or replace both their rights and their history. The first one makes the topic a room, in which tokens grant nothing
     #[command(after_help = exit_codes!("if all are in the room", "if not; it is safe to repeat the command"))]
     Add {
         #[command(flatten)]
@@ -45,8 +45,7 @@ enum Action {
         /// Their rights, with commas: sub, pub, hst and prs; or none
         #[arg(long, value_name = "RIGHTS", default_value = "sub,pub,hst,prs", value_parser = |text: &str| text.parse::<RightSet>().map_err(topic::error_text))]
         allow: RightSet,
-        /// Which messages they may read: all or since_joining
-        #[arg(long, value_name = "WHICH", default_value = "since_joining", value_parser = |text: &str| text.parse::<History>().map_err(topic::error_text))]
+        #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining", default_value = "since_joining", value_parser = |text: &str| text.parse::<History>().map_err(topic::error_text))]
         history: History,
     },
     /// Remove participants. They get no later message
@@ -182,6 +181,8 @@ pub(crate) fn run(options: &RoomsOptions) -> anyhow::Result<()> {
                 person,
                 reading,
             } => {
+                let exists = client.participants(room, None, 1).await;
+                exists.with_context(|| format!("cannot read {room}"))?;
                 reading
                     .print(&client, room, person.as_deref(), Consistency::Strong, json)
                     .await

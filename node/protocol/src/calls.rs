@@ -450,7 +450,7 @@ wire! { Compact:
     struct ListPage { rows, next_after, unread_total }
     struct Summary { topic, high_watermark, read, unread, blocks, last }
     struct Conversation {
-        topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, blocked,
+        topic, with, sorted_topic, high_watermark, read, read_by_other, unread, last, room, participants, allow, blocked,
     }
     struct LastMessage { offset, sender, text, at_ms, logical_time }
     struct Changes { news, rows, events, rooms, queues, lost, has_rooms, removals, next }

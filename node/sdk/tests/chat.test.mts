@@ -62,6 +62,7 @@ describe("a chat", { skip: isOlder }, () => {
       isRoom: true,
       other: null,
       participants: 1,
+      allow: ["sub", "pub", "hst", "prs"],
       blocked: false,
       highWatermark: 1,
       read: 1,
@@ -74,6 +75,7 @@ describe("a chat", { skip: isOlder }, () => {
       isRoom: false,
       other: "cy",
       participants: null,
+      allow: null,
       blocked: false,
       highWatermark: 4,
       read: 1,
@@ -208,6 +210,10 @@ describe("a chat", { skip: isOlder }, () => {
       () => chat.conversations("ada", { after: wrong }),
       () => chat.addParticipant("team", "ada", { allow: [wrong] }),
       () => chat.addParticipant("team", "ada", { history: wrong }),
+      () => chat.send("team", "ada", "hi", { quiet: wrong }),
+      () => chat.eraseUser("ada", { rooms: wrong }),
+      () => chat.eraseUser("ada", true as never),
+      () => chat.history("team", 10 as never),
     ])
       await assert.rejects(call, { name: /^(Type|Range)Error$/ }, `${call}`);
   });

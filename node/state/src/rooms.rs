@@ -5,7 +5,7 @@
 
 mod pairs;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use wiber_protocol::{
     codec::Compact,
@@ -33,8 +33,10 @@ pub(crate) struct Room {
     pub participants: u64,
     /// The log entry of the last change that may have taken somebody's access away.
     pub access_index: u64,
-    /// The senders of the messages up to this offset are unknown or forgotten. `None` until the topic's first participant joins.
+    /// The senders of the messages up to this offset are unknown. `None` until the topic's first participant joins.
     pub untracked_end: Option<u64>,
+    /// An erasure has deleted messages up to this offset, and their senders are forgotten.
+    pub wiped_end: u64,
     pub quiet: Quiet,
 }
 
@@ -95,7 +97,7 @@ pub(crate) struct RoomChanges {
 }
 
 wire! { Compact:
-    struct Room { participants, access_index, untracked_end, quiet }
+    struct Room { participants, access_index, untracked_end, wiped_end, quiet }
     struct RoomRow { grant, joined_after, joined_index, participant }
     struct RoomChanges { by_name, rows, former, blocks }
 }
@@ -233,9 +235,23 @@ impl Rooms {
     }
 
     /// Returns the rooms that a person is not in and may have written in, with the offsets to search.
-    pub fn left_behind(&self, person: &str) -> impl Iterator<Item = (&Arc<str>, std::ops::Range<u64>)> {
+    pub fn left_behind(&self, person: &str) -> impl Iterator<Item = (&Arc<str>, Range<u64>)> {
         let rooms = self.former.with_second(person, None);
         rooms.filter_map(|room| Some((room, self.former.get(room, person)?.offsets())))
+    }
+
+    /// Returns the offsets at which a person may have written in a room, or `None` for another topic.
+    pub(crate) fn offsets_sent_by(&self, name: &str, person: &str) -> Option<Range<u64>> {
+        let wiped_end = self.get(name)?.wiped_end;
+        let Some(row) = self.rows.get(name, person) else {
+            return Some(self.former.get(name, person).map_or(0..0, |sent| sent.offsets()));
+        };
+        // The person may have returned after an erasure. The search for a late repeat must still reach its notices.
+        let sent = match wiped_end.min(row.joined_after) {
+            0 => row.participant.sent,
+            wiped => Sent::any_up_to(wiped.max(row.participant.sent.last)),
+        };
+        Some(sent.offsets())
     }
 
     /// Returns whether a person is in any room or block.
@@ -314,10 +330,7 @@ impl Rooms {
             room.participants += 1;
             untracked_end = *room.untracked_end.get_or_insert(end);
         });
-        let sent = match self.former.remove(room, person) {
-            Some(sent) if untracked_end == 0 => sent,
-            former => Sent::any_up_to(untracked_end.max(former.map_or(0, |sent| sent.last))),
-        };
+        let sent = (self.former.remove(room, person)).unwrap_or(Sent::any_up_to(untracked_end));
         let row = RoomRow {
             grant,
             joined_after: end,
@@ -402,7 +415,8 @@ impl Rooms {
         for (name, room) in self.by_name.iter() {
             let holds = room.participants == self.rows.with_first(name, None).count() as u64
                 && room.quiet.offsets.is_consistent(end(name).unwrap_or(0))
-                && room.untracked_end <= end(name);
+                && room.untracked_end <= end(name)
+                && room.wiped_end <= end(name).unwrap_or(0);
             Invariant::Rooms.require(holds, &[name])?;
         }
         for ((room, person), row) in self.rows.saved.iter() {

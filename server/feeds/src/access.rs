@@ -88,6 +88,7 @@ impl State {
             Self::Open { opened_index, access } if log_index > *opened_index => access,
             _ => return,
         };
+        let floor = access.floor();
         match (change, &mut *access) {
             (AccessChange::Unknown, _) => return *self = Self::Ended(LostAccess::Unknown),
             (AccessChange::Set(new), _) => *access = new,
@@ -103,6 +104,9 @@ impl State {
         }
         if !access.permits(Right::Subscribe, true) {
             *self = Self::Ended(LostAccess::Denied);
+        } else if access.floor() != floor {
+            // The answer to the next subscribe tells the client where its history begins now.
+            *self = Self::Ended(LostAccess::Unknown);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use wiber_client::{Client, QueueChanges, calls::CallError};
+use wiber_client::{Client, QueueChanges, WorkError, calls::CallError};
 use wiber_protocol::calls::{Call, Declined, Reply};
 
 /// The pause after some jobs were added, so that the next ones share a commit.
@@ -11,6 +11,8 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// The pauses after a failure, before and after the first success. The first is short, because earlier messages get no job.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause while the cluster has an older log format. Messages that follow the switch sooner get no job.
+const SWITCH_PAUSE: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const JOBS_AT_ONCE: u64 = 512;
 
@@ -31,6 +33,9 @@ pub async fn announce_messages(
         if result == Err(CallError::Declined(Declined::NoQueue)) {
             match Box::pin(client.declare_queue(queue, QueueChanges::default())).await {
                 Ok(_) => continue,
+                Err(WorkError::Unknown(reason) | WorkError::Unavailable(reason)) => {
+                    result = Err(CallError::Unavailable(reason))
+                }
                 Err(error) => result = Err(CallError::Rejected(format!("cannot declare the queue: {error}"))),
             }
         }
@@ -38,6 +43,7 @@ pub async fn announce_messages(
         (limit, pause) = match result {
             Ok(_) => (JOBS_AT_ONCE, BATCH_INTERVAL),
             Err(CallError::Unavailable(_) | CallError::Unknown(_)) if limit == 0 => (0, FIRST_RETRY_PAUSE),
+            Err(CallError::Declined(Declined::NeedsFormat)) => (0, SWITCH_PAUSE),
             // A refused job takes room in the log, too. So a full queue is offered only one.
             Err(_) => (limit.min(1), RETRY_PAUSE),
         };

@@ -23,6 +23,10 @@ use wiber_protocol::{chat_op::HEADER_DELETED, line::OriginLine};
 
 use super::event::Record;
 
+/// The search for a deleted message passes this many records. If it has not ended by then, all older ones are dropped.
+const MAX_SEARCH_STEPS: usize = 1_024;
+const REMEMBERED_DELETIONS: usize = 256;
+
 /// Why a feed gets no further records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EndReason {
@@ -104,6 +108,8 @@ struct State {
     deletions: u32,
     /// The position after the newest notice of a deleted message.
     after_notice: u64,
+    /// The positions of the newest notices, each with the offset of its deleted message.
+    deleted: VecDeque<(u64, u64)>,
     /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
     /// key and the readers of all keys.
     sleepers: BTreeMap<SeatId, (Waker, Option<Arc<AtomicU64>>)>,
@@ -123,6 +129,23 @@ fn hash_of(key: Option<&str>) -> u64 {
 }
 
 impl State {
+    fn note_deletion(&mut self, notice_position: u64, offset: u64) {
+        self.after_notice = notice_position + 1;
+        if self.deleted.len() == REMEMBERED_DELETIONS {
+            self.deleted.pop_front();
+        }
+        self.deleted.push_back((notice_position, offset));
+    }
+
+    /// Returns a position at or after a record, if the feed may have that record.
+    fn position_to_drop(&self, topic: &str, offset: u64) -> Option<u64> {
+        let is_not_later = |record: &Record| record.offset <= offset && record.topic == topic;
+        let mut newest_first = self.records.iter().rev().enumerate();
+        let (steps, (position, record)) =
+            newest_first.find(|(steps, (_, record))| *steps == MAX_SEARCH_STEPS || is_not_later(record))?;
+        (steps == MAX_SEARCH_STEPS || record.offset == offset).then_some(*position)
+    }
+
     fn drop_through(&mut self, last: u64) {
         while let Some((position, _)) = self.records.pop_front_if(|(position, _)| *position <= last) {
             self.first = self.first.max(position + 1);
@@ -161,6 +184,7 @@ impl Feed {
             ending: None,
             deletions: 0,
             after_notice: 0,
+            deleted: VecDeque::new(),
             sleepers: BTreeMap::new(),
             last_seat: 0,
         })))
@@ -178,11 +202,9 @@ impl Feed {
             .get(HEADER_DELETED)
             .and_then(|offset| offset.parse::<u64>().ok())
         {
-            state.after_notice = position + 1;
+            state.note_deletion(position, offset);
             // The deleted message leaves the memory at once. A reader that has not got so far reads on from the log.
-            let deleted =
-                (state.records.iter()).rfind(|(_, kept)| kept.offset == offset && kept.topic == record.topic);
-            if let Some(&(deleted, _)) = deleted {
+            if let Some(deleted) = state.position_to_drop(&record.topic, offset) {
                 state.drop_through(deleted);
                 state.take_sleepers(.., &mut wakers);
             }
@@ -328,6 +350,13 @@ impl FeedCursor {
     /// further behind could serve a message that is known to be deleted.
     pub(crate) fn required_end(&self) -> u64 {
         self.floor.max(self.feed.0.lock().after_notice)
+    }
+
+    /// Returns whether the record at `offset` may have been deleted since [`Self::required_end`] returned `known_end`.
+    pub(crate) fn may_be_deleted(&self, offset: u64, known_end: u64) -> bool {
+        let deleted = &self.feed.0.lock().deleted;
+        let later = deleted.range(deleted.partition_point(|(notice, _)| *notice < known_end)..);
+        later.len() == REMEMBERED_DELETIONS || later.into_iter().any(|(_, target)| *target == offset)
     }
 
     /// For a reader that is loading a page: completes if it must be told that the feed is stale.

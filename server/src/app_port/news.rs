@@ -6,7 +6,7 @@ use wiber_protocol::{
     calls::Changes,
     conversation::{Conversation, people_of, sorted_topic},
     people::{News, NewsKind},
-    rooms::{PERSONAL_PREFIX, Right, RoomChange},
+    rooms::{PERSONAL_PREFIX, Right, RightSet, RoomChange},
 };
 
 use super::{
@@ -27,6 +27,8 @@ pub(super) struct Row<'a> {
     room: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     participants: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    allow: Option<RightSet>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     blocked: bool,
 }
@@ -62,6 +64,7 @@ impl<'a> Row<'a> {
                 }),
             room: row.room,
             participants: row.participants,
+            allow: row.allow,
             blocked: row.blocked,
         })
     }

@@ -43,13 +43,14 @@ impl RoomFollowers {
         })
     }
 
-    /// Calls `tell` with each user's news of rooms. After a loss, all users subscribe again, and load their rows anew.
+    /// After a loss of news, all users subscribe again, and load their rows anew. Call this before telling them so.
+    pub(super) fn forget_all(&self) {
+        *self.0.lock() = Followers::default();
+    }
+
+    /// Calls `tell` with each user's news of rooms.
     pub(super) fn apply(&self, page: &Changes, tell: impl FnMut(&str, RoomNews)) {
-        let mut all = self.0.lock();
-        if page.lost {
-            *all = Followers::default();
-        }
-        all.rows.apply(page, tell);
+        self.0.lock().rows.apply(page, tell);
     }
 }
 

@@ -214,6 +214,9 @@ impl Roster {
                 });
             }
             Event::News(page) => {
+                if page.lost {
+                    store.room_followers.forget_all();
+                }
                 self.change_access(page);
                 tell_of_conversations(page, |user, news| self.tell(user, news));
                 store

@@ -4,12 +4,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use wiber_protocol::{
     conversation::{MARKERS_TOPIC, marked_side, people_of},
     jobs::QUEUE_GROUP,
     record::Record,
+    rooms::{Access, RoomEvent},
     rpc::PublishOutcome,
     stream_op::StreamOp,
 };
@@ -160,20 +161,36 @@ impl Watermarks {
         }
     }
 
-    /// Wakes the readers that watch the lists of the people for whom `is_concerned` holds. It is called without a lock.
-    pub(crate) fn notify_people_if(&self, log_index: u64, is_concerned: impl Fn(&str) -> bool) {
-        let as_person = |scope: &Scope| {
-            if let Scope::Person(person) = scope {
-                Some(person.clone())
-            } else {
-                None
+    /// Wakes the readers whose lists the changes of rooms and blocks may have changed. Never holds two locks.
+    pub(crate) fn notify_participants(&self, log_index: u64, events: &[RoomEvent], state: &RwLock<State>) {
+        let watchers = {
+            let roots = &self.patterns.lock().roots;
+            if !matches!(roots.first_key_value(), Some((Scope::Person(_), _))) {
+                return;
             }
+            roots.len() as u64
         };
-        let watched: Vec<_> = self.patterns.lock().roots.keys().map_while(as_person).collect();
-        for person in watched.into_iter().filter(|person| is_concerned(person)) {
-            if let Some(watchers) = self.patterns.lock().roots.get(&Scope::Person(person)) {
-                watchers.wake_all(log_index);
-            }
+        let (mut people, large_rooms) = state.read().concerned_by(events, watchers);
+        if !large_rooms.is_empty() {
+            let as_person = |scope: &Scope| match scope {
+                Scope::Person(person) => Some(person.clone()),
+                _ => None,
+            };
+            let watched: Vec<_> = self.patterns.lock().roots.keys().map_while(as_person).collect();
+            let rooms = &state.read().rooms;
+            let is_in_one = |person: &Arc<str>| {
+                large_rooms
+                    .iter()
+                    .any(|room| rooms.access(room, person) != Access::Outsider)
+            };
+            people.extend(watched.into_iter().filter(is_in_one));
+        }
+        let roots = &self.patterns.lock().roots;
+        for watchers in people
+            .into_iter()
+            .filter_map(|person| roots.get(&Scope::Person(person)))
+        {
+            watchers.wake_all(log_index);
         }
     }
 

@@ -207,9 +207,8 @@ impl StateMachine {
             self.watermarks
                 .notify_people(at.index, &batch.records, &mut applied.trimmed.iter());
             if !applied.rooms.is_empty() {
-                self.watermarks.notify_people_if(at.index, |person| {
-                    self.state.read().is_concerned(person, &applied.rooms)
-                });
+                self.watermarks
+                    .notify_participants(at.index, &applied.rooms, &self.state);
             }
             self.watermarks.notify_keys(&batch.records, &applied.outcomes);
             (self.watermarks.conversations).record_entry(at.index, &batch.records, &mut applied);

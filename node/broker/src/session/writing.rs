@@ -10,7 +10,8 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{
-    chat_op::ChatOp,
+    chat_op::{ChatOp, HEADER_DELETED},
+    conversation::people_of,
     event::EventKind,
     group_op::{GroupAction, GroupOp},
     job_op::{JobOp, NOTES_TOPIC},
@@ -172,6 +173,11 @@ impl Writer {
         if command.headers.iter().any(is_schedule) && session.has_nats_schedules(command.topic) {
             return Err(WriteError::NatsSchedule);
         }
+        if command.headers.iter().any(|(name, _)| name == HEADER_DELETED) && self.is_chat(command.topic) {
+            return Err(WriteError::Invalid(LineError::Usage(
+                "in a conversation or a room, only a deletion writes the header wiber-deleted",
+            )));
+        }
         // The user needs the right to publish to the reply topic, too. Otherwise the user could make a responder
         // publish to a forbidden topic.
         for (name, topic) in &command.headers {
@@ -190,6 +196,11 @@ impl Writer {
             chat_op: None,
             body: Bytes::new(),
         })
+    }
+
+    fn is_chat(&self, topic: &str) -> bool {
+        let replica = self.session.broker.serving_replica();
+        people_of(topic).is_some() || replica.is_ok_and(|replica| replica.state.read().rooms.is_room(topic))
     }
 
     /// Checks that the client may acknowledge a job, and parses the job's receipt `text`. Pass the result to

@@ -22,9 +22,9 @@ pub enum Declined {
     NeedsFormat,
     #[error("the node is overloaded: try again later")]
     Overloaded,
-    #[error("the topic is no room")]
+    #[error("the topic is no room; its first participant makes it one")]
     NotARoom,
-    #[error("no conversation or room has a message at this offset")]
+    #[error("no conversation or room has a message at this offset; the notice of a deletion is no message")]
     NoSuchMessage,
     #[error("the topic has the setting deny_delete")]
     DeleteDenied,

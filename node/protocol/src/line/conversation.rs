@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     line::{Consistency, LineError, decode_header},
     record::MAX_TOPIC_BYTES,
+    rooms::RightSet,
     topic_op::CONVERSATION_PREFIX,
 };
 
@@ -170,6 +171,10 @@ pub struct Conversation {
     /// The number of a room's participants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub participants: Option<u64>,
+    /// The person's rights in a room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::rooms::Right>>"))]
+    pub allow: Option<RightSet>,
     /// Whether the person blocks the other person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,

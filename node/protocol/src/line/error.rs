@@ -24,8 +24,9 @@ impl LineError {
     pub const DELAY_IN_BATCH: Self = Self::Usage("a message in a batch cannot have --delay or --at");
     pub const NEEDS_KEY: Self =
         Self::Usage("this topic is a NATS work queue, so a message needs --key with its subject");
-    pub const NOT_A_PARTICIPANT: Self =
-        Self::Usage("the topic is not a conversation dm:<a>:<b> of this person");
+    pub const NOT_A_PARTICIPANT: Self = Self::Usage(
+        "the topic is not a conversation dm:<a>:<b> of this person, nor a room in which they have the right sub",
+    );
     pub const NOT_IN_BATCH: Self = Self::Usage("a batch contains only PUBLISH commands");
 
     /// Appends the reply line, with its line end.

@@ -88,6 +88,7 @@ impl RoomSummary {
             last: self.last.as_ref().filter(is_visible).cloned(),
             room: true,
             participants: Some(self.participants),
+            allow: Some(row.grant.allow),
             ..Conversation::default()
         }
     }

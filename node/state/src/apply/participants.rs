@@ -57,10 +57,8 @@ impl State {
 
     /// Returns the offsets at which a person may have sent messages.
     pub fn offsets_sent_by(&self, name: &str, person: &str) -> Range<u64> {
-        match (self.rooms.rows.get(name, person), self.topics.get(name)) {
-            (Some(row), _) => row.participant.sent.offsets(),
-            (None, topic) => topic.map_or(0..0, |topic| topic.offsets_sent_by(side_of(name, person))),
-        }
+        let elsewhere = || Some(self.topics.get(name)?.offsets_sent_by(side_of(name, person)));
+        (self.rooms.offsets_sent_by(name, person).or_else(elsewhere)).unwrap_or(0..0)
     }
 
     /// Refuses the message of a person who may not write, and a message with `seen` that could be a repeat although the

@@ -87,14 +87,12 @@ impl State {
                 let is_same = self
                     .topics
                     .existing(name)
-                    .is_some_and(|topic| topic.created_index == *created);
+                    .is_some_and(|topic| topic.created_index == *created && self.rooms.is_room(name));
                 if is_same {
                     self.rooms.forget_messages(name, person, *below);
-                    // If the person returns, the search for a late repeat must still reach the notices.
                     let last = below.saturating_sub(1).min(self.topics.high_watermark(name));
-                    self.rooms.edit(name, |room| {
-                        room.untracked_end = room.untracked_end.map(|end| end.max(last));
-                    });
+                    self.rooms
+                        .edit(name, |room| room.wiped_end = room.wiped_end.max(last));
                 }
                 Ok(is_same)
             }
@@ -190,7 +188,12 @@ impl State {
             self.rooms.blocks.count_with_second(blocker) < MAX_BLOCKS_OF_PERSON,
             ChatRefusal::TooManyBlocks,
         )?;
-        require(self.has_space_for_rows(1), ChatRefusal::TooManyRows)
+        // Users add blocks by themselves, and must not use up the rows that the backend needs for rooms.
+        let is_within_share = (self.rooms.blocks.saved.len() as u64) < self.max_room_rows().div_ceil(2);
+        require(
+            is_within_share && self.has_space_for_rows(1),
+            ChatRefusal::TooManyRows,
+        )
     }
 
     fn set_block(&mut self, blocker: &Arc<str>, other: &Arc<str>, holds: bool) -> bool {

@@ -1,6 +1,6 @@
 //! Describes rooms for lists and news.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::rooms::{Right, RoomChange, RoomEvent, RoomSummary};
 
@@ -25,14 +25,30 @@ impl State {
         ))
     }
 
-    /// Returns whether one of `events` may have changed the list of `person`.
-    pub fn is_concerned(&self, person: &str, events: &[RoomEvent]) -> bool {
-        events.iter().any(|event| match &event.change {
-            RoomChange::Left { person: other } if **other == *person => true,
-            RoomChange::Read { person: other, .. } => **other == *person,
-            RoomChange::Block { blocker, blocked, .. } => **blocker == *person || **blocked == *person,
-            _ => self.rooms.rows.get(&event.topic, person).is_some(),
-        })
+    /// Returns the people whose lists `events` may have changed. Rooms with more than `most` participants are returned by
+    /// name instead, so that the work does not grow with their size.
+    pub fn concerned_by(&self, events: &[RoomEvent], most: u64) -> (BTreeSet<Arc<str>>, Vec<Arc<str>>) {
+        let (mut people, mut rooms) = (BTreeSet::new(), BTreeSet::new());
+        for event in events {
+            match &event.change {
+                RoomChange::Read { person, .. } => _ = people.insert(person.clone()),
+                RoomChange::Block { blocker, blocked, .. } => {
+                    people.extend([blocker.clone(), blocked.clone()])
+                }
+                RoomChange::Left { person } => {
+                    people.insert(person.clone());
+                    rooms.insert(&event.topic);
+                }
+                _ => _ = rooms.insert(&event.topic),
+            }
+        }
+        let (large, small): (Vec<_>, Vec<_>) =
+            (rooms.into_iter().cloned()).partition(|room| self.rooms.size_of(room) > Some(most));
+        let rows = small
+            .iter()
+            .flat_map(|room| self.rooms.rows.with_first(room, None));
+        people.extend(rows.map(|(person, _)| person.clone()));
+        (people, large)
     }
 
     /// Returns the log index by which a person's list sorts a room, and whether the room has records after their marker.

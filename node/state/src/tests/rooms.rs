@@ -303,6 +303,22 @@ fn each_limit_has_its_own_refusal() {
         ]
         .map(PublishOutcome::Chat)
     );
+    let mut state = state_in_format(7);
+    state.format.limits.tracked_records = 16;
+    let outcomes = apply(
+        &mut state,
+        1,
+        (0..3).map(block).chain([join(ROOM, "a")]).collect(),
+    );
+    let expected = [
+        ChatOutcome::Refused(ChatRefusal::TooManyRows),
+        ChatOutcome::Changed(true),
+    ];
+    assert_eq!(
+        outcomes[2..],
+        expected.map(PublishOutcome::Chat),
+        "blocks leave half of the rows to rooms"
+    );
 }
 
 #[test]
@@ -345,4 +361,13 @@ fn a_person_who_returns_after_an_erasure_may_still_have_sent_the_erased_messages
     assert_eq!(state.rooms.left_behind("a").count(), 0);
     commit(&mut state, join(ROOM, "a"));
     assert_eq!(state.offsets_sent_by(ROOM, "a"), 1..2);
+    commit(
+        &mut state,
+        chat(ROOM, ChatOp::Change(ChatChange::Leave { person: "a".into() })),
+    );
+    assert_eq!(
+        state.rooms.row_count(),
+        1,
+        "who has not written leaves no row behind"
+    );
 }

@@ -166,3 +166,35 @@ fn a_stale_feed_says_so_once_after_its_records_and_connects_only_when_it_is_curr
     feed.set_stale(false);
     assert_eq!(steps(), "connected");
 }
+
+#[test]
+fn a_notice_removes_its_message_from_the_feed_and_from_pages_that_were_loaded_before() {
+    let feed = feed();
+    let delete = |offset: u64, target: u64| {
+        let mut details = Box::<RecordDetails>::default();
+        details.line.offset = offset;
+        (details.line.headers).insert(HEADER_DELETED.to_owned(), target.to_string());
+        feed.push(offset, Record::new(details, None));
+        feed.0.lock().first
+    };
+    (1..=2_000).for_each(|offset| push(&feed, offset, None));
+    let seat = FeedCursor::new(feed.clone(), 1, 1, None);
+    let before = seat.required_end();
+    assert!(
+        (6..1_500).contains(&delete(2_001, 5)),
+        "a long search drops the older records"
+    );
+    assert_eq!([delete(2_002, 1_500), delete(2_003, 6)], [1_501; 2]);
+    assert_eq!(
+        [5, 7].map(|offset| seat.may_be_deleted(offset, before)),
+        [true, false]
+    );
+    assert!(!seat.may_be_deleted(5, seat.required_end()));
+    for offset in 2_004..2_400 {
+        delete(offset, offset - 1_000);
+    }
+    assert!(
+        seat.may_be_deleted(7, before),
+        "the feed has forgotten some notices"
+    );
+}

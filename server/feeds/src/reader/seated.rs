@@ -37,6 +37,8 @@ pub(super) struct FeedReader {
     /// reader. A stalled load would keep holding its read permit and memory reservation.
     loading: Option<AbortOnDropHandle<PageResult>>,
     page: Option<Box<Page>>,
+    /// The page knows of the deletions whose notices lie below this position.
+    page_end: u64,
     lag_told_at: Option<Instant>,
     failed_pages: Failures,
 }
@@ -53,6 +55,7 @@ impl FeedReader {
             subscribed,
             loading: None,
             page: None,
+            page_end: 0,
             lag_told_at: None,
             failed_pages: Failures::default(),
         }
@@ -66,6 +69,11 @@ impl FeedReader {
     ) -> Poll<Result<Event, EndReason>> {
         loop {
             if let Some(record) = self.page.as_mut().and_then(|page| page.records.next()) {
+                if wanted.sharing == Sharing::Topic && self.seat.may_be_deleted(record.offset, self.page_end)
+                {
+                    (self.page, self.seat.position) = (None, record.offset);
+                    continue;
+                }
                 self.page.take_if(|page| page.records.len() == 0);
                 return Poll::Ready(Ok(Event::Record(record)));
             }
@@ -97,11 +105,14 @@ impl FeedReader {
                     return Ok(Some(lagging));
                 }
                 if record.bytes > paging::SMALL_PAGE_BYTES && wanted.connection.is_scarce(Holding::Queued) {
-                    self.load(paging::load_large_record(
-                        wanted.connection.clone(),
-                        Arc::downgrade(&record),
-                        position,
-                    ));
+                    self.load(
+                        self.seat.required_end(),
+                        paging::load_large_record(
+                            wanted.connection.clone(),
+                            Arc::downgrade(&record),
+                            position,
+                        ),
+                    );
                     return Ok(None);
                 }
                 self.seat.position += 1;
@@ -113,12 +124,16 @@ impl FeedReader {
                 return Ok(None);
             }
             NextStep::Behind(until) if wanted.sharing == Sharing::Topic => {
-                self.load(paging::read(
-                    wanted.clone(),
-                    self.subscribed.feed.clone(),
-                    position..until,
-                    self.seat.required_end(),
-                ));
+                let known_end = self.seat.required_end();
+                self.load(
+                    known_end,
+                    paging::read(
+                        wanted.clone(),
+                        self.subscribed.feed.clone(),
+                        position..until,
+                        known_end,
+                    ),
+                );
                 return Ok(None);
             }
             NextStep::Behind(_) => return Err(EndReason::Dissolved),
@@ -148,8 +163,9 @@ impl FeedReader {
         }))
     }
 
-    fn load(&mut self, loading: impl Future<Output = PageResult> + Send + 'static) {
+    fn load(&mut self, known_end: u64, loading: impl Future<Output = PageResult> + Send + 'static) {
         self.failed_pages.begin_attempt();
+        self.page_end = known_end;
         self.loading = Some(AbortOnDropHandle::new(tokio::spawn(loading)));
     }
 

@@ -26,7 +26,8 @@ const OLD_NODES: &str = "This gateway serves users only through nodes of 0.5.0 o
 const NO_MAJORITY: &str = "This gateway does not reach a majority of the nodes, or they refuse its login.";
 const NO_STATUS: &str =
     "This gateway stores no message, because it gets no status from the nodes' admin ports.";
-const NO_APP_QUEUE: &str = "This gateway is starting, and has not set up its --app-queue yet.";
+const NO_APP_QUEUE: &str =
+    "This gateway has not set up its --app-queue yet. If that lasts, its log has the reason.";
 const NO_SOCKET: &str = "This gateway has as many sockets as its limit of open files allows.";
 
 /// The times of the failures that no node's status shows.

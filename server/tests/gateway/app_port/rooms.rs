@@ -127,6 +127,8 @@ fn a_participant_sees_only_their_time_and_the_news_agree_with_the_list() {
         "{recovery}"
     );
     add(&rig, "bob", &json!({"history": "all"}));
+    while bob.next_push()["unsubscribe"]["code"] != 2500 {}
+    assert_eq!(bob.subscribe(ROOM).unwrap()["data"]["start"], 1);
     assert_eq!(
         (offsets(&mut bob, json!({})), first_row(&mut bob)["unread"].take()),
         (Ok(json!([1, 2])), 1.into())
@@ -251,6 +253,32 @@ fn a_deleted_message_is_replaced_by_its_notice_and_gets_no_second_life() {
             ["kept", "deleted", "2"]
         );
     }
+}
+
+#[test]
+fn a_stored_message_is_recognised_after_its_sender_is_muted_removed_or_blocked() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({}));
+    let message = |channel: &str, id: &str| json!({"channel": channel, "id": id, "data": "hi", "seen": 0});
+    let check = |ada: &mut User, channel| {
+        let outcomes = ["stored", "new"].map(|id| ada.call("send", &message(channel, id)));
+        assert_eq!(outcomes, [Ok(json!({"offset": 1, "duplicate": true})), Err(103)]);
+    };
+    add(&rig, "ada", &json!({}));
+    for channel in [ROOM, CONVERSATION_TOPIC] {
+        ada.call("send", &message(channel, "stored")).unwrap();
+    }
+    add(&rig, "ada", &json!({"allow": ["sub"]}));
+    check(&mut ada, ROOM);
+    let rows = ada.call("conversations", &json!({})).unwrap()["conversations"].take();
+    assert_eq!(
+        [&rows[0]["allow"], &rows[1]["allow"]],
+        [&Value::Null, &json!(["sub"])]
+    );
+    remove(&rig, "ada");
+    check(&mut ada, ROOM);
+    rig.backend_request("PUT", "/api/users/bob/blocks/ada", "");
+    check(&mut ada, CONVERSATION_TOPIC);
 }
 
 #[test]

@@ -55,6 +55,10 @@ struct Due {
 }
 
 impl Due {
+    fn is_empty(&self) -> bool {
+        self.jobs.is_empty() && self.passes.is_empty()
+    }
+
     fn is_full(&self, limit: u64) -> bool {
         (self.jobs.len() + self.passes.len()) as u64 >= limit || self.cost >= MAX_COST
     }
@@ -135,7 +139,7 @@ impl Calls {
             return Ok(false);
         };
         let due = collect(&replica, queue, &mut last_topic, limit.min(MAX_JOBS)).await?;
-        let has_work = !due.jobs.is_empty() || !due.passes.is_empty();
+        let has_work = !due.is_empty();
         self.commit_jobs(queue, due.jobs).await?;
         if !due.passes.is_empty() {
             let passes = due
@@ -209,13 +213,14 @@ async fn collect(
         });
         advances.take(usize::try_from(limit).unwrap_or(1)).collect()
     };
-    let mut due = Due::default();
+    let (mut due, mut failure) = (Due::default(), None);
     for next in waiting {
         if due.is_full(limit) {
             break;
         }
         *last_topic = next.channel.clone();
-        due.add(replica, next, limit).await?;
+        // A topic that cannot be read must not hold up the others.
+        failure = failure.or(due.add(replica, next, limit).await.err());
     }
-    Ok(due)
+    failure.filter(|_| due.is_empty()).map_or(Ok(due), Err)
 }

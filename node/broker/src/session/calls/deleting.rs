@@ -121,7 +121,24 @@ impl Calls {
 
     pub(super) async fn erase(&self, person: &str, messages: bool) -> Result<Erased, CallError> {
         let erasing = async {
-            self.session.rights.check_cluster(ClusterRight::Operate)?;
+            if let Err(denied) = self.session.rights.check_cluster(ClusterRight::Operate) {
+                // A login that may erase conversations needs no further right for a person who has nothing else.
+                let has_more = messages
+                    || self.session.rights.check_follow(">").is_err()
+                    || self
+                        .session
+                        .strong_replica()
+                        .await?
+                        .state
+                        .read()
+                        .rooms
+                        .names(person);
+                return if has_more {
+                    Err(denied.into())
+                } else {
+                    Ok(Erased::default())
+                };
+            }
             let (until, mut erased) = (Instant::now() + ERASURE_TIME, Erased::default());
             loop {
                 let replica = self.session.strong_replica().await?;

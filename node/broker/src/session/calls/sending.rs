@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use wiber_protocol::{
     calls::{Declined, NewMessage, Position, Reply},
     chat_op::{ChatOp, ChatOutcome, HEADER_QUIET, PARTICIPANTS_FORMAT, Seen},
-    conversation::{HEADER_SENDER, Mark, side_of},
+    conversation::{HEADER_SENDER, Mark, people_of, side_of},
     jobs::Whereabouts,
     line::{self, PublishCommand, PublishOptions},
     rooms::{Access, Right},
@@ -109,6 +109,8 @@ impl Calls {
             if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &result {
                 match outcomes[0] {
                     PublishOutcome::Chat(ChatOutcome::Outdated) => continue,
+                    // The next check looks for an earlier copy.
+                    PublishOutcome::Chat(_) if new.seen.is_some() => continue,
                     PublishOutcome::Chat(_) => return Err(Declined::Denied.into()),
                     PublishOutcome::Published { offset, .. } | PublishOutcome::Duplicate { offset }
                         if !has_rows =>
@@ -137,23 +139,34 @@ impl Calls {
         if new.is_quiet && !has_rows {
             return Err(Declined::NeedsFormat.into());
         }
-        {
+        let is_granted = new.user.is_none_or(|allowance| allowance.is_granted);
+        let access = {
             let state = replica.state.read();
-            let is_granted = new.user.is_none_or(|allowance| allowance.is_granted);
-            if !state
-                .rooms
-                .access(&new.topic, &new.person)
-                .permits(Right::Publish, is_granted)
-                || new.user.is_some() && state.is_queue(&new.topic)
-            {
+            if new.user.is_some() && state.is_queue(&new.topic) {
                 return Err(Declined::Denied.into());
             }
+            state.rooms.access(&new.topic, &new.person)
+        };
+        if !access.permits(Right::Publish, is_granted) {
+            if matches!(access, Access::ByToken { .. }) && !is_granted {
+                return Err(Declined::Denied.into());
+            }
+            return Box::pin(self.recognise_or_deny(replica, new, cost)).await;
+        }
+        {
+            let state = replica.state.read();
             match new.user {
                 Some(allowance) if !allowance.may_create && state.topics.existing(&new.topic).is_none() => {
                     return Err(Declined::NeedsTopic.into());
                 }
                 None if side_of(&new.topic, &new.person).is_none() && !state.rooms.is_room(&new.topic) => {
-                    return Err(Declined::NotARoom.into());
+                    let is_of_others = people_of(&new.topic).is_some();
+                    return Err(if is_of_others {
+                        Declined::Denied
+                    } else {
+                        Declined::NotARoom
+                    }
+                    .into());
                 }
                 _ => {}
             }
@@ -171,18 +184,52 @@ impl Calls {
             }
         }
         match &new.seen {
-            Some(seen) => (timeout(MAX_SEARCH_TIME, self.search(replica, new, seen, has_rows, cost)).await)
+            Some(seen) => (timeout(
+                MAX_SEARCH_TIME,
+                self.search(replica, new, seen, (has_rows, has_rows), cost),
+            )
+            .await)
                 .unwrap_or(Err(Declined::Overloaded.into())),
             None => Ok(Checked::New(None)),
         }
     }
 
+    /// A person who was muted, removed or blocked after sending must not be told that a stored message was refused.
+    async fn recognise_or_deny(
+        &self,
+        replica: &Replica,
+        new: &NewMessage,
+        cost: &mut u64,
+    ) -> Result<Checked, CallError> {
+        let end = replica.state.read().offsets_sent_by(&new.topic, &new.person).end;
+        let Some(seen) = new
+            .seen
+            .as_ref()
+            .filter(|seen| seen.offset.saturating_add(1) < end)
+        else {
+            return Err(Declined::Denied.into());
+        };
+        match timeout(
+            MAX_SEARCH_TIME,
+            self.search(replica, new, seen, (true, false), cost),
+        )
+        .await
+        {
+            Ok(
+                Ok(Checked::New(_)) | Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)),
+            ) => Err(Declined::Denied.into()),
+            Ok(result) => result,
+            Err(_) => Err(Declined::Overloaded.into()),
+        }
+    }
+
+    /// With `asks_window`, a first copy that the dedup window knows is left to `apply`.
     async fn search(
         &self,
         replica: &Replica,
         new: &NewMessage,
         position: &Position,
-        has_rows: bool,
+        (has_rows, asks_window): (bool, bool),
         cost: &mut u64,
     ) -> Result<Checked, CallError> {
         let count = |state: &State, offsets: &Range<u64>| {
@@ -217,7 +264,7 @@ impl Calls {
             searched: extent.high_watermark,
             searched_ms,
         };
-        if has_rows && matches!(remembered, Some(Whereabouts::Stored { .. })) {
+        if asks_window && matches!(remembered, Some(Whereabouts::Stored { .. })) {
             // `apply` answers from the dedup window, even if the first copy is deleted. Before log format 7, it would
             // store the message again if the id left the window meanwhile.
             (seen.searched, seen.searched_ms) = (0, 0);

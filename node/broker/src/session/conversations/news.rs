@@ -99,17 +99,9 @@ impl Session {
 
 /// Describes the conversations and the rooms that have changed.
 async fn add_rows(replica: &Replica, changes: &mut Changes) -> Result<(), FetchError> {
-    let names: BTreeSet<Arc<str>> = changes
-        .news
-        .iter()
-        .map(|(news, _)| news.channel.as_str().into())
-        .collect();
-    let blocks = changes
-        .events
-        .iter()
-        .filter(|event| matches!(event.change, RoomChange::Block { .. }));
-    let names: BTreeSet<_> = names
-        .into_iter()
+    let conversations = changes.news.iter().map(|(news, _)| news.channel.as_str().into());
+    let blocks = (changes.events.iter()).filter(|event| matches!(event.change, RoomChange::Block { .. }));
+    let names: BTreeSet<Arc<str>> = conversations
         .chain(blocks.map(|event| event.topic.clone()))
         .collect();
     let mut wanted = Vec::new();

@@ -72,6 +72,8 @@ class Conversation:
     other: str | None
     #: The number of a room's participants. `None` in a conversation.
     participants: int | None
+    #: The person's rights in a room. `None` in a conversation.
+    allow: list[Right] | None
     #: Whether the person blocks the other.
     blocked: bool
     #: The topic's newest offset.
@@ -139,6 +141,7 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
         is_room=is_room,
         other=None if is_room else row["with"],
         participants=row["participants"] if is_room else None,
+        allow=row.get("allow"),
         blocked=row.get("blocked", False),
         high_watermark=row["high_watermark"],
         read=row["read"],

@@ -71,7 +71,7 @@ class Chat:
             quiet: The message is never unread, and never the last line of a list. Use it for reactions and edits.
         """
         sent_id = new_id() if id is None else word(id, "an id")
-        head = line("SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=bool(quiet))
+        head = line("SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=_flag(quiet, "quiet"))
         try:
             answer = await self._change(b"%b %b\n" % (head[:-1], _json_of(topic, data)))
         except OutcomeUnknown as error:
@@ -141,8 +141,8 @@ class Chat:
         allow: Collection[Right] = _RIGHTS,
         history: Literal["all", "since_joining"] = "since_joining",
     ) -> Participant:
-        """Adds a person to a room, or replaces both their `allow` and their `history`. The first call for a topic makes
-        it a room.
+        """Adds a person to a room, or replaces both their `allow` and their `history`, also with the defaults. The
+        first call for a topic makes it a room.
 
         Args:
             allow: The person may subscribe (`sub`), send (`pub`), read the history (`hst`), and see who is there
@@ -150,7 +150,9 @@ class Chat:
             history: Whether the person also sees the messages from before they joined.
         """
         rights = ",".join(checked_names(allow, _RIGHTS, "allow")) or "none"
-        command = line("ROOM ADD", one_topic(room), _person(person), allow=rights, history=word(history, "history"))
+        if history not in ("all", "since_joining"):
+            raise ValueError(f'history is "all" or "since_joining", not {history!r}')
+        command = line("ROOM ADD", one_topic(room), _person(person), allow=rights, history=history)
         return participant_of((await self._change(command)).document)
 
     add_participant = blocking(aadd_participant)
@@ -215,9 +217,10 @@ class Chat:
         Call `remove_user` first. If a conversation is protected against deletion, the call erases all others, and then
         raises `Refused` with the code `delete_denied`.
         """
+        command = line("ERASE", _person(person), messages=_flag(rooms, "rooms"))
         # `REMOVED` needs the right to read all topics. Without that right, the list would silently omit conversations.
         await self._read(line("REMOVED", _person(person)))
-        counts = await self._erase_rows(line("ERASE", _person(person), messages=bool(rooms)))
+        counts = await self._erase_rows(command)
         return Erased(await self._delete_conversations(person), **counts)
 
     erase_user = blocking(aerase_user)
@@ -285,6 +288,12 @@ class Chat:
 
 def _person(name: str) -> str:
     return required(check_person(name), "a person's name")
+
+
+def _flag(value: object, name: str) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} is True or False, not {value!r}")
+    return value
 
 
 def _number(number: int) -> int:

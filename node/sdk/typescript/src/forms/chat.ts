@@ -61,6 +61,8 @@ export interface Conversation {
   other: string | null;
   /** The number of a room's participants. `null` in a conversation. */
   participants: number | null;
+  /** The person's rights in a room. `null` in a conversation. */
+  allow: Right[] | null;
   /** Whether the person blocks the other. */
   blocked: boolean;
   /** The topic's newest offset. */
@@ -114,6 +116,7 @@ export interface ConversationFields {
   with: string;
   room?: boolean;
   participants?: number;
+  allow?: Right[];
   blocked?: boolean;
   high_watermark: number;
   read: number;
@@ -129,6 +132,7 @@ export function conversationOf({ room = false, last, ...row }: ConversationField
     isRoom: room,
     other: room ? null : row.with,
     participants: room ? (row.participants ?? 0) : null,
+    allow: row.allow ?? null,
     blocked: row.blocked ?? false,
     highWatermark: row.high_watermark,
     read: row.read,

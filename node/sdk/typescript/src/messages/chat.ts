@@ -76,10 +76,10 @@ export class Chat {
    * if the sender is blocked, is no participant, or lacks the right `pub`.
    */
   async send(topic: string, sender: string, data: unknown, options: SendOptions = {}): Promise<Sent> {
-    const { id: givenId, seen, quiet, ...others } = options;
+    const { id: givenId, seen, quiet = false, ...others } = anObject(options);
     refuseOthers(others, "a send");
     const id = givenId === undefined ? newId() : word(givenId, "an id");
-    const head = line(["SEND", oneTopic(topic), named(sender), id], { seen: optional(seen), quiet: Boolean(quiet) });
+    const head = line(["SEND", oneTopic(topic), named(sender), id], { seen: optional(seen), quiet: flag(quiet, "quiet") });
     const answer = await this.#change(`${head.slice(0, -1)} ${jsonOf(topic, data)}\n`).catch((error) => {
       throw error instanceof OutcomeUnknown ? Object.assign(error, { ids: [id] }) : error;
     });
@@ -112,8 +112,9 @@ export class Chat {
    */
   async history<Data = unknown>(
     topic: string,
-    { before, limit = 50, ...others }: { before?: number | undefined; limit?: number } = {},
+    options: { before?: number | undefined; limit?: number } = {},
   ): Promise<ChatMessage<Data>[]> {
+    const { before, limit = 50, ...others } = anObject(options);
     refuseOthers(others, "a history");
     const { records } = await this.#read(
       line(["READ", oneTopic(topic)], { last: whole(limit), before: optional(before) }),
@@ -133,13 +134,15 @@ export class Chat {
   }
 
   /**
-   * Adds a person to a room, or replaces both their `allow` and their `history`. The first call for a topic makes it a
-   * room.
+   * Adds a person to a room, or replaces both their `allow` and their `history`, also with the defaults. The first call
+   * for a topic makes it a room.
    */
   async addParticipant(room: string, person: string, options: ParticipantOptions = {}): Promise<Participant> {
-    const { allow = RIGHTS, history = "since_joining", ...others } = options;
+    const { allow = RIGHTS, history = "since_joining", ...others } = anObject(options);
     refuseOthers(others, "a participant");
-    const terms = { allow: checkedNames(allow, RIGHTS, "allow").join() || "none", history: word(history, "history") };
+    if (!["all", "since_joining"].includes(history))
+      throw new RangeError(`history is "all" or "since_joining", not ${inspect(history)}`);
+    const terms = { allow: checkedNames(allow, RIGHTS, "allow").join() || "none", history };
     return participantOf((await this.#change(line(["ROOM ADD", oneTopic(room), named(person)], terms))).document());
   }
 
@@ -197,11 +200,13 @@ export class Chat {
    * Call `removeUser` first. If a conversation is protected against deletion, the call erases all others, and then
    * throws `Refused` with the code `delete_denied`.
    */
-  async eraseUser(person: string, { rooms, ...others }: { rooms?: boolean } = {}): Promise<Erased> {
+  async eraseUser(person: string, options: { rooms?: boolean } = {}): Promise<Erased> {
+    const { rooms = false, ...others } = anObject(options);
     refuseOthers(others, "eraseUser");
+    const command = line(["ERASE", named(person)], { messages: flag(rooms, "rooms") });
     // `REMOVED` needs the right to read all topics. Without that right, the list would silently omit conversations.
     await this.#read(line(["REMOVED", named(person)]));
-    const counts = await this.#eraseRows(line(["ERASE", named(person)], { messages: Boolean(rooms) }));
+    const counts = await this.#eraseRows(command);
     return { conversations: await this.#deleteConversations(person), ...counts };
   }
 
@@ -282,6 +287,17 @@ function named(person: string): string {
   return required(person, "a person's name");
 }
 
+/** Destructuring would take `true` or `50` for an object without options. */
+function anObject<Options extends object>(options: Options): Options {
+  if (typeof options === "object" && options !== null) return options;
+  throw new TypeError(`the last argument is an object with options, not ${inspect(options)}`);
+}
+
+function flag(value: boolean, name: string): boolean {
+  if (typeof value === "boolean") return value;
+  throw new TypeError(`${name} is true or false, not ${inspect(value)}`);
+}
+
 function whole(number: number): number {
   if (Number.isSafeInteger(number) && number >= 0) return number;
   throw new RangeError(`an offset or a limit is a whole number from 0 up, not ${inspect(number)}`);
@@ -297,7 +313,8 @@ function cursor(after: string): string {
   throw new RangeError(`after takes the nextAfter of the previous page, not ${inspect(after)}`);
 }
 
-function paging({ after, limit, ...others }: PageOptions, encode: (after: string) => string) {
+function paging(options: PageOptions, encode: (after: string) => string) {
+  const { after, limit, ...others } = anObject(options);
   refuseOthers(others, "a page");
   return { after: after === undefined || after === null ? undefined : encode(after), limit: optional(limit) };
 }

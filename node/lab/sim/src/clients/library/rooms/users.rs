@@ -147,7 +147,12 @@ impl Action<'_> {
                 self.model(|of| of.check_lost(new.seen.as_ref().map_or(u64::MAX, |seen| seen.offset)))?;
             }
             Err(CallError::Declined(Declined::NotARoom)) => self.model(|of| of.check_no_room(self.floor))?,
-            Err(error) => self.explain(error, Right::Publish, false)?,
+            Err(error) => {
+                if error == CallError::Declined(Declined::Denied) && new.seen.is_some() {
+                    self.model(|of| of.check_not_repeated(self.floor, id))?;
+                }
+                self.explain(error, Right::Publish, false)?;
+            }
         }
         self.model(|of| of.check_refused(id))
     }

@@ -7,7 +7,7 @@ use wiber_protocol::{
     rooms::{Grant, ParticipantPage, Right},
 };
 
-use super::{Channel, Rooms, Seat, Verdict, Version, require};
+use super::{Channel, Message, Rooms, Seat, Verdict, Version, require};
 
 impl Channel {
     /// Returns the newest offset.
@@ -43,6 +43,17 @@ impl Channel {
         require(*calls > 0 || self.messages.iter().all(|of| of.id != id), || {
             format!("{id} is refused, but stored")
         })
+    }
+
+    /// A repeat with `seen` is recognised even if its sender may no longer write.
+    pub(crate) fn check_not_repeated(&self, floor: u64, id: &str) -> Verdict {
+        let is_known = |(offset, of): (u64, &Message)| {
+            of.id == id && (of.is_in_room || !self.now.is_room) && self.now.stores(offset, of)
+        };
+        require(
+            self.is_deleting || !self.between(0, self.at(floor).end).any(is_known),
+            || format!("the repeat of the stored message {id} is refused"),
+        )
     }
 
     /// Some calls need a room, whatever the tokens grant.
@@ -212,6 +223,7 @@ impl Channel {
         (row.room, row.high_watermark, row.read) == (at.is_room, at.end, at.seats[person].read)
             && (row.blocked, row.read_by_other)
                 == (at.blockers.contains(person), other.map_or(0, |of| of.read))
+            && row.allow == at.is_room.then(|| at.seats[person].grant.allow)
             && shown == last.map(|(offset, of)| (offset, Some(&*of.id)))
     }
 }
