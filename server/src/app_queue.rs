@@ -54,7 +54,7 @@ impl AppQueueOptions {
                 match &failure {
                     _ if failure == reported => {}
                     Some(error) => {
-                        tracing::error!("messages get no jobs in the queue {queue} of --app-queue: {error}")
+                        tracing::error!("messages get no jobs in the queue {queue} of --app-queue: {error}");
                     }
                     None => tracing::info!("messages get their jobs in the queue {queue} again"),
                 }

@@ -265,11 +265,8 @@ impl Gateway {
             supervisor: supervisor.clone(),
             client: client.clone(),
         };
-        tokio::spawn(
-            closing
-                .clone()
-                .run_until_cancelled_owned(moves.follow(self.config.nodes)),
-        );
+        let following = moves.follow(self.config.nodes);
+        tokio::spawn(closing.clone().run_until_cancelled_owned(following));
         let faults = Faults {
             cluster: cluster.clone(),
             supervisor: supervisor.clone(),
@@ -279,10 +276,9 @@ impl Gateway {
         let messages = Messages::new(&client, cluster.clone(), Connection::new(&connections, None));
         let sockets = Sockets::new(self.ping_interval, closing.clone());
         let app_queue = self.app_queue.start(client.clone(), &closing);
+        let await_queue = |patience| closing.run_until_cancelled(await_position(&app_queue, patience));
         if start_nodes.is_none() {
-            closing
-                .run_until_cancelled(await_position(&app_queue, POSITION_BEFORE_SERVING))
-                .await;
+            await_queue(POSITION_BEFORE_SERVING).await;
         }
         let started = self.app_port.zip(of_users).map(|(port, connections)| {
             port.start(GatewayParts {
@@ -331,9 +327,7 @@ impl Gateway {
         if let Some(tell) = start_nodes
             && let Some(started) = closing.run_until_cancelled(supervisor.start_local()).await
         {
-            closing
-                .run_until_cancelled(await_position(&app_queue, POSITION_AFTER_START))
-                .await;
+            await_queue(POSITION_AFTER_START).await;
             // Ignore the error: the receiver is dropped only during a shutdown.
             let _ = tell.send(started);
         }

@@ -191,6 +191,10 @@ impl Rooms {
         self.rows.saved.len() as u64
     }
 
+    pub(crate) fn block_count(&self) -> u64 {
+        self.blocks.saved.len() as u64
+    }
+
     pub fn is_room(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
     }

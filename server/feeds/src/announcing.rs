@@ -34,7 +34,7 @@ pub async fn announce_messages(
             match Box::pin(client.declare_queue(queue, QueueChanges::default())).await {
                 Ok(_) => continue,
                 Err(WorkError::Unknown(reason) | WorkError::Unavailable(reason)) => {
-                    result = Err(CallError::Unavailable(reason))
+                    result = Err(CallError::Unavailable(reason));
                 }
                 Err(error) => result = Err(CallError::Rejected(format!("cannot declare the queue: {error}"))),
             }

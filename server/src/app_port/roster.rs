@@ -247,9 +247,9 @@ impl Roster {
         let channels = self.channels.lock();
         let change_all = |name: &str, log_index, change| {
             if let Some((channel, listeners)) = channels.get_key_value(name) {
-                listeners
-                    .values()
-                    .for_each(|each| each.change_access(channel, log_index, change));
+                for each in listeners.values() {
+                    each.change_access(channel, log_index, change);
+                }
             }
         };
         for name in &page.queues {

@@ -189,7 +189,7 @@ impl State {
             ChatRefusal::TooManyBlocks,
         )?;
         // Users add blocks by themselves, and must not use up the rows that the backend needs for rooms.
-        let is_within_share = (self.rooms.blocks.saved.len() as u64) < self.max_room_rows().div_ceil(2);
+        let is_within_share = self.rooms.block_count() < self.max_room_rows().div_ceil(2);
         require(
             is_within_share && self.has_space_for_rows(1),
             ChatRefusal::TooManyRows,

@@ -33,7 +33,7 @@ impl State {
             match &event.change {
                 RoomChange::Read { person, .. } => _ = people.insert(person.clone()),
                 RoomChange::Block { blocker, blocked, .. } => {
-                    people.extend([blocker.clone(), blocked.clone()])
+                    people.extend([blocker.clone(), blocked.clone()]);
                 }
                 RoomChange::Left { person } => {
                     people.insert(person.clone());

@@ -132,7 +132,7 @@ impl Model {
                             created: None,
                         },
                     ),
-                )
+                );
             }
             9..15 => {
                 let outcome = commit(state, notice(state, offset));
@@ -258,12 +258,12 @@ fn beyond_the_tracked_runs_a_count_is_never_too_low_and_exact_from_the_start() {
 #[test]
 fn each_limit_has_its_own_refusal() {
     let block = |number: u64| {
-        let (blocker, blocked) = ("a".into(), format!("p{number}").into());
+        let other = format!("p{number}").into();
         chat(
             "dm:a:p",
             ChatOp::Change(ChatChange::Block {
-                blocker,
-                blocked,
+                blocker: "a".into(),
+                blocked: other,
                 holds: true,
             }),
         )

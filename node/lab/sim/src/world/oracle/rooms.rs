@@ -210,7 +210,7 @@ impl Channel {
         if let Some(people) = people_of(self.name) {
             let found = (
                 state.rooms.blocks_in(self.name),
-                topic.map_or([0; 2], |of| of.markers()),
+                topic.map_or([0; 2], wiber_state::Topic::markers),
             );
             let blocks = people.each_ref().map(|person| model.blockers.contains(&**person));
             require(

@@ -84,12 +84,10 @@ impl RoomGateway {
             followers.clear();
         }
         rows.apply(page, |person, news| {
-            // A follower that has gone needs no news.
-            drop(
-                followers
-                    .get(person)
-                    .map(|follower| follower.send((page.next.log_index, news))),
-            );
+            if let Some(follower) = followers.get(person) {
+                // A follower that has gone needs no news.
+                drop(follower.send((page.next.log_index, news)));
+            }
         });
         self.news_index.send_replace(page.next.log_index);
     }
