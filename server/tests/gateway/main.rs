@@ -12,6 +12,7 @@
 mod access;
 mod all_queues;
 mod app_port;
+mod causality;
 mod ellipsis;
 mod events;
 mod fake_node;

@@ -10,7 +10,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -79,9 +79,15 @@ struct Shared {
     ///
     /// Earlier copies do not count. Their originals lie before this node's snapshot, so the node does not store them.
     own_copies_from: RwLock<u64>,
+    on_vote: OnceLock<Box<dyn Fn(ids::Vote) + Send + Sync>>,
 }
 
 impl LogStore {
+    /// Calls `observer` with each new vote, before the engine acts on it. Only the first observer counts.
+    pub(crate) fn observe_votes(&self, observer: impl Fn(ids::Vote) + Send + Sync + 'static) {
+        self.shared.on_vote.get_or_init(|| Box::new(observer));
+    }
+
     /// Appends the `waiting` entries, and then starts a new log file. The write is not awaited: if it fails, the next
     /// write reports the failure.
     fn end_file(&self, waiting: &mut Vec<StoredEntry>) -> io::Result<()> {
@@ -108,6 +114,7 @@ impl LogStore {
             lost_from: recovered.lost.map(|lost| lost.from),
             bound: LostEntriesBound::from_lost_tail(recovered.lost),
             own_copies_from: RwLock::new(0),
+            on_vote: OnceLock::new(),
         };
         let store = Self {
             log,
@@ -338,11 +345,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let cast = convert::from_vote(vote);
+        if let Some(observer) = self.shared.on_vote.get() {
+            observer(cast);
+        }
         let (done, wait) = completion_channel();
         self.log.save_vote(encode_vote(vote), done);
         await_flush(wait).await?;
         *self.shared.vote.write() = Some(*vote);
-        let cast = convert::from_vote(vote);
         // Trace only votes that this node casts. A committed vote merely records who won the election.
         if !cast.committed {
             let candidate = self.names.name_of(cast.voted_for);

@@ -3,12 +3,14 @@
 
 mod polling;
 mod reasons;
+mod roles;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::mpsc, time::Instant};
-use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
+use wiber_protocol::{ids::RaftId, status::Role};
 
+use self::roles::RoleReports;
 use crate::{observe::counters::increment, raft::RaftState, replica::Replica, report::status::StatusBoard};
 
 /// How long the task watches closely after a change of leadership, so that it can time the election's events exactly.
@@ -23,12 +25,24 @@ struct ReportedState {
     role: Role,
     term: u64,
     leader: Option<RaftId>,
-    /// The last leader that this node knew, and its term.
-    last_leader: Option<(RaftId, u64)>,
 }
 
 /// Reports changes until the engine stops. If the engine fails, sends the reason to `fatal`, which stops the node.
-pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Sender<String>) {
+pub(crate) fn run(
+    replica: Arc<Replica>,
+    board: Arc<StatusBoard>,
+    fatal: mpsc::Sender<String>,
+) -> impl Future<Output = ()> {
+    let roles = RoleReports::start(&replica, &board);
+    watch(replica, board, roles, fatal)
+}
+
+async fn watch(
+    replica: Arc<Replica>,
+    board: Arc<StatusBoard>,
+    roles: Arc<RoleReports>,
+    fatal: mpsc::Sender<String>,
+) {
     let mut watch = replica.raft.watch();
     let mut leadership = replica.raft.watch_leadership();
     let mut attentive_until = Instant::now() + CLOSE_WATCH_DURATION;
@@ -48,7 +62,7 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
             return;
         }
         board.names.learn_all(&now.membership());
-        report(&replica, &board, &mut seen, now);
+        report(&replica, &board, &roles, &mut seen, now);
         if seen.leader.is_some() && now.commit_index() >= now.last_log_index() {
             attentive_until = Instant::now();
         }
@@ -75,7 +89,13 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
     }
 }
 
-fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, state: RaftState<'_>) {
+fn report(
+    replica: &Replica,
+    board: &StatusBoard,
+    roles: &RoleReports,
+    seen: &mut ReportedState,
+    state: RaftState<'_>,
+) {
     let leader = state
         .leader()
         .filter(|_| state.is_leader() || replica.hears_leader());
@@ -83,12 +103,12 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, stat
         role: state.role(),
         term: state.term(),
         leader,
-        last_leader: leader.map(|id| (id, state.term())).or(seen.last_leader),
     };
     let name = |id: RaftId| board.names.name_of(id);
     if now.role != seen.role || (now.role == Role::Candidate && now.term != seen.term) {
-        report_role(replica, board, seen, &now, state.voters().count());
+        roles.report(replica, board, &now, state.voters().count());
     }
+    roles.note_leader(&now);
     if now.leader != seen.leader {
         match now.leader {
             Some(leader) => {
@@ -115,47 +135,4 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, stat
         }
     }
     *seen = now;
-}
-
-fn report_role(
-    replica: &Replica,
-    board: &StatusBoard,
-    seen: &ReportedState,
-    now: &ReportedState,
-    voters: usize,
-) {
-    let (names, term) = (&board.names, now.term);
-    let say = |role: Role, text: String| {
-        tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");
-        let trace = &board.local.trace;
-        trace.record_local_event(EventKind::Role, term, |event| event.detail = Some(text));
-    };
-    let asks = || {
-        increment(&board.local.counters.elections_started);
-        reasons::describe_vote_request(
-            term,
-            reasons::election_cause(replica, names, term, seen.last_leader),
-            names,
-        )
-    };
-    let text = match (now.role, now.leader) {
-        (Role::Leader, _) => {
-            let granted = replica.candidacy.votes(term);
-            // If the election was so quick that this task never saw the node as a candidate, report the candidacy now,
-            // before the win.
-            if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
-                say(Role::Candidate, asks());
-            }
-            reasons::describe_election_win(
-                term,
-                granted.into_iter().map(|id| names.name_of(id)).collect(),
-                voters,
-            )
-        }
-        (Role::Candidate, _) => asks(),
-        (Role::Follower, Some(leader)) => format!("follows {} in term {term}", names.name_of(leader)),
-        (Role::Follower, None) => format!("follows no leader yet in term {term}"),
-        (Role::Learner, _) => format!("is a learner, which has no vote, in term {term}"),
-    };
-    say(now.role, text);
 }

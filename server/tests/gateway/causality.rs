@@ -1,0 +1,107 @@
+//! Holds the trace of real elections and publishes to Raft's rules: each cause has a lower Lamport time than its effect.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use crate::home::TestGateway;
+
+const MAJORITY: usize = 2;
+
+fn says(event: &TraceEvent, beginning: &str) -> bool {
+    event.kind == EventKind::Role
+        && event
+            .detail_text()
+            .is_some_and(|text| text.starts_with(beginning))
+}
+
+fn requests(event: &TraceEvent, kind: RpcKind) -> bool {
+    event.kind == EventKind::Send
+        && event
+            .rpc
+            .as_ref()
+            .is_some_and(|rpc| (rpc.kind, rpc.leg) == (kind, Leg::Request))
+}
+
+/// Returns the cause that the trace lacks before `effect`.
+fn missing_cause(all: &[TraceEvent], effect: &TraceEvent) -> Option<&'static str> {
+    let earlier = || all.iter().filter(|event| event.lamport < effect.lamport);
+    let own = || earlier().filter(|event| event.node == effect.node);
+    let has_said = |beginning| own().any(|event| event.term == effect.term && says(event, beginning));
+    let nodes_with = |holds: &dyn Fn(&TraceEvent) -> bool| {
+        let nodes: BTreeSet<_> = earlier()
+            .filter(|event| holds(event))
+            .map(|event| &event.node)
+            .collect();
+        nodes.len()
+    };
+    let reaches = |kind, event: &TraceEvent| event.kind == kind && event.log_index >= effect.log_index;
+    let (holds, cause) = match effect.kind {
+        EventKind::Vote if effect.peer.as_ref() == Some(&effect.node) => (has_said("asks"), "its candidacy"),
+        EventKind::Send if requests(effect, RpcKind::Vote) => {
+            (own().any(|event| says(event, "asks")), "its candidacy")
+        }
+        EventKind::Role if says(effect, "leads") => {
+            let is_vote = |event: &TraceEvent| {
+                (event.kind, event.term, event.peer.as_ref())
+                    == (EventKind::Vote, effect.term, Some(&effect.node))
+            };
+            (nodes_with(&is_vote) >= MAJORITY, "the votes of a majority")
+        }
+        EventKind::Append if effect.term > 0 => {
+            let is_led = earlier().any(|event| event.term == effect.term && says(event, "leads"));
+            let role = own()
+                .filter(|event| event.kind == EventKind::Role)
+                .max_by_key(|event| event.lamport);
+            (
+                is_led && !role.is_some_and(|role| says(role, "asks")),
+                "a leader, and the end of its candidacy",
+            )
+        }
+        EventKind::Commit if effect.log_index > Some(0) => (
+            nodes_with(&|event| reaches(EventKind::Flush, event)) >= MAJORITY,
+            "the flushes of a majority",
+        ),
+        EventKind::Apply if effect.log_index > Some(0) => {
+            (own().any(|event| reaches(EventKind::Commit, event)), "its commit")
+        }
+        _ => return None,
+    };
+    (!holds).then_some(cause)
+}
+
+#[test]
+fn in_the_trace_of_a_failover_each_effect_follows_its_cause() {
+    let mut home = TestGateway::without_gateway(3);
+    home.start_real_nodes(&[]);
+    let trace = || -> Vec<TraceEvent> {
+        serde_json::from_value(home.get("/api/trace").json()["events"].take()).unwrap()
+    };
+    let publish = |id: &str| {
+        let body = format!(r#"{{"message":"hi","message_id":"{id}"}}"#);
+        wait_for("the message is stored", TIMEOUT, || {
+            (home.post("/dm/t", &body).status == 200).then_some(())
+        });
+    };
+    // A node's events reach the gateway some time after they have happened.
+    let check = |elections: usize| {
+        let mut faults = Vec::new();
+        let leaders = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            wait_for("a trace with all causes", TIMEOUT, || {
+                let all = trace();
+                let lack = |effect| Some(format!("{effect:?} lacks {}", missing_cause(&all, effect)?));
+                faults = all.iter().filter_map(lack).collect();
+                let leaders: Vec<_> = all.iter().filter(|event| says(event, "leads")).cloned().collect();
+                (faults.is_empty() && leaders.len() >= elections).then_some(leaders)
+            })
+        }));
+        leaders.unwrap_or_else(|_| panic!("{faults:#?}"))
+    };
+    publish("before");
+    let leaders = check(1);
+    let leader = &leaders.iter().max_by_key(|event| event.term).unwrap().node;
+    home.post(&format!("/api/nodes/{leader}/kill"), "");
+    publish("after");
+    check(leaders.len() + 1);
+}
