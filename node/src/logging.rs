@@ -94,9 +94,12 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, ConsoleError> {
         filter: filter.to_owned(),
         reason: e.to_string(),
     };
+    // A line for each commit suits the clusters of `wiber up` and `./dev run`, which set this variable.
+    let is_playground = std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some();
+    let commits = if is_playground { "" } else { "commits=off," };
     EnvFilter::builder()
         .parse(format!(
-            "{LIBRARY_LOG_LEVELS},{},{filter}",
+            "{LIBRARY_LOG_LEVELS},{commits}{},{filter}",
             wiber_telemetry::audit::AUDIT_FILTER
         ))
         .map_err(refused)

@@ -1,9 +1,11 @@
 //! Periodic tasks that only produce information for operators.
 
+mod commits;
+
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use wiber_broker::{Broker, platform::runtime};
+use wiber_broker::{Broker, platform::runtime, rights::Rights};
 use wiber_protocol::status::LOW_MEMORY;
 use wiber_telemetry::{audit, metrics::Memory};
 
@@ -13,6 +15,11 @@ const MEMORY_WARNING: &str = "memory";
 pub(crate) fn start(broker: &Arc<Broker>) {
     runtime::spawn(broker.clone().watch_groups());
     runtime::spawn(watch_memory(broker.clone()));
+    if tracing::enabled!(target: "commits", tracing::Level::INFO)
+        && let Ok(report) = broker.session(Rights::All).report()
+    {
+        runtime::spawn(commits::log_commits(report));
+    }
     let audit = broker.audit.clone();
     runtime::spawn(async move {
         loop {

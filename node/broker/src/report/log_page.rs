@@ -1,6 +1,6 @@
 //! Describes the log entries and segments around an index.
 
-use std::{io, sync::Arc};
+use std::{io, ops::RangeInclusive, sync::Arc};
 
 use wiber_protocol::{
     chat_op::ChatChange,
@@ -20,6 +20,14 @@ impl Replica {
     pub(crate) async fn log_page(self: Arc<Self>, index: u64) -> io::Result<LogPage> {
         runtime::blocking(move || read_log_page(&self, index)).await?
     }
+
+    /// Describes those of the entries that the log still has, without message bodies.
+    pub(crate) async fn log_entries(
+        self: Arc<Self>,
+        indexes: RangeInclusive<u64>,
+    ) -> io::Result<Vec<EntrySummary>> {
+        runtime::blocking(move || read_summaries(&self, indexes)).await?
+    }
 }
 
 fn read_log_page(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
@@ -32,14 +40,23 @@ fn read_log_page(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
         entries: Vec::new(),
         segments: segments_around(wanted, &log.segments()),
     };
+    page.entries = read_summaries(
+        replica,
+        around(wanted, page.first_index..=page.last_index, PAGE_ENTRIES),
+    )?;
+    Ok(page)
+}
+
+fn read_summaries(replica: &Replica, indexes: impl Iterator<Item = u64>) -> io::Result<Vec<EntrySummary>> {
+    let mut summaries = Vec::new();
     // Read one entry at a time, because an entry can have several megabytes.
-    for index in around(wanted, page.first_index..=page.last_index, PAGE_ENTRIES) {
-        for stored in log.read(index, index + 1, usize::MAX)? {
+    for index in indexes {
+        for stored in replica.log.log().read(index, index + 1, usize::MAX)? {
             let summary = Entry::decode(stored.bytes).and_then(|entry| summary(&entry));
-            page.entries.push(summary.map_err(io::Error::other)?);
+            summaries.push(summary.map_err(io::Error::other)?);
         }
     }
-    Ok(page)
+    Ok(summaries)
 }
 
 fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {

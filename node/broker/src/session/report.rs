@@ -1,7 +1,7 @@
 //! The reports for a user with the right `monitor`. That right reveals names, ids, counts and addresses, but not the
 //! contents of messages.
 
-use std::{io, sync::Arc};
+use std::{io, ops::RangeInclusive, sync::Arc};
 
 use tokio::sync::watch;
 use wiber_protocol::{
@@ -11,7 +11,7 @@ use wiber_protocol::{
     group_report::{GroupList, GroupReport, TopicGroups},
     jobs::JobCounts,
     life::Life,
-    log_page::LogPage,
+    log_page::{EntrySummary, LogPage},
     members::Members,
     overview::{Overview, OverviewQuery},
     queue_list::{QueueList, QueueQuery},
@@ -195,6 +195,27 @@ impl Report {
         match self.0.broker.replica.get() {
             Some(replica) => replica.log_page(index).await,
             None => Ok(LogPage::default()),
+        }
+    }
+
+    /// Returns the index of the newest entry that this node knows to be committed, once its log is open.
+    pub fn commit_index(&self) -> Option<u64> {
+        Some(
+            self.0
+                .broker
+                .replica
+                .get()?
+                .log
+                .committed()
+                .map_or(0, |at| at.index),
+        )
+    }
+
+    /// Describes a few entries of the log.
+    pub async fn log_entries(&self, indexes: RangeInclusive<u64>) -> io::Result<Vec<EntrySummary>> {
+        match self.0.broker.replica.get() {
+            Some(replica) => replica.log_entries(indexes).await,
+            None => Ok(Vec::new()),
         }
     }
 
