@@ -1,6 +1,5 @@
 // Follows five nodes from before their first start to an outage. A partition makes their logs diverge, and the pages
 // must show the divergence.
-import { connect } from 'node:net';
 import { leaderOf } from '../fixtures/admin.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -32,9 +31,7 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     await dashboard.open('/faults');
     await button('Switch faults on').press('Enter');
     await expect(page.getByRole('group', { name: 'Partition' }).getByRole('button')).toHaveCount(15);
-    // Keep a separate client writing to the leader throughout. The logs diverge only if the leader receives a message
-    // before it notices that it has lost its majority. On a busy machine, a message sent from the page would arrive too
-    // late.
+    // On a busy machine, the leader may change before the key is pressed.
     await expect(async () => {
       await request.post('/api/faults/heal');
       await expect(dashboard.headline).toContainText('No fault is injected');
@@ -42,15 +39,8 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
       side = [old, cluster.ids.find((id) => id !== old)!].sort();
       await partition().focus();
       await expect(partition()).toHaveAccessibleDescription(/can elect a leader/);
-      const client = connect(cluster.port(old), '127.0.0.1').resume();
-      const writing = setInterval(() => client.write('PUB steady hello\n'), 50);
-      try {
-        await page.keyboard.press('Enter');
-        for (const id of side) await expect(log(id)).toHaveAccessibleName(/doomed from entry/);
-      } finally {
-        clearInterval(writing);
-        client.destroy();
-      }
+      await page.keyboard.press('Enter');
+      for (const id of side) await expect(log(id)).toHaveAccessibleName(/doomed from entry/);
     }).toPass({ timeout: 40_000 });
     await expect(partition()).toHaveAttribute('aria-pressed', 'true');
     for (const part of [partition(), log('n1'), log('n5')]) await expect(part).toBeInViewport({ ratio: 1 });

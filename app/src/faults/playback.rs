@@ -36,7 +36,7 @@ pub(super) fn playback(studio: Studio) -> AnyView {
             title: "Timed publishes".to_owned(),
             watch: Some("Break or heal something meanwhile, and see what a publisher notices.".to_owned()),
             seconds: TIMING_SECONDS,
-            faults: Vec::new(),
+            ..Scenario::default()
         });
     };
     let is_busy = derived(move || studio.is_locked() || studio.is_playing.get());

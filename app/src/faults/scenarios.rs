@@ -30,6 +30,7 @@ fn described_scenario(title: &str, faults: Vec<Fault>, breaks: String, watch: &s
         watch: Some(watch.to_owned()),
         seconds: SCENARIO_SECONDS,
         faults,
+        lasting: Vec::new(),
     };
     DescribedScenario { scenario, breaks }
 }

@@ -118,38 +118,36 @@ impl Studio {
         }));
     }
 
-    /// Cuts the nodes in `side` off from the others. Then publishes messages, so that the logs show the effect. An
-    /// empty `side` restores all links.
+    /// Cuts the nodes in `side` off from the others, and publishes messages, so that the logs show the effect. That is one
+    /// request, because a leader accepts messages only briefly after it is cut off. An empty `side` restores all links.
     pub(super) fn cut_off(self, side: &[String]) {
         let mut model = self.model.get_untracked();
-        // If a scenario with faults is running, heal its faults first. Otherwise the scenario would heal them when it
-        // ends, which could restore links that the new partition has cut.
-        let heals_first = self
-            .playback
-            .get_untracked()
-            .is_some_and(|playback| playback.healed_after.is_none() && !playback.scenario.faults.is_empty());
-        if heals_first {
-            model.faults.clear();
+        // The faults of a running scenario end before the partition begins.
+        let running = (self.playback.get_untracked()).filter(|playback| playback.healed_after.is_none());
+        let ending = running
+            .map(|playback| playback.scenario.faults)
+            .unwrap_or_default();
+        model.faults.retain(|fault| !ending.contains(fault));
+        let lasting = sides::partition_faults(&model, side);
+        if side.is_empty() {
+            return self.request(Box::pin(async move {
+                if !ending.is_empty() {
+                    return heal().await;
+                }
+                let healing = lasting.iter().map(|fault| post("/api/faults", Body::json(fault)));
+                try_join_all(healing).await.map(drop)
+            }));
         }
-        let changes = sides::partition_faults(&model, side);
-        let publishes = (!side.is_empty()).then(|| Scenario {
+        let scenario = Scenario {
             title: "Publishes after the partition".to_owned(),
             watch: Some(forecast::describe_publish_effect(&sides::model_after_cut(
                 &model, side,
             ))),
             seconds: SCENARIO_SECONDS,
             faults: Vec::new(),
-        });
-        self.request(Box::pin(async move {
-            if heals_first {
-                heal().await?;
-            }
-            try_join_all(changes.iter().map(|fault| post("/api/faults", Body::json(fault)))).await?;
-            match publishes {
-                Some(scenario) => post("/api/faults/scenario", Body::json(&scenario)).await,
-                None => Ok(()),
-            }
-        }));
+            lasting,
+        };
+        self.request(Box::pin(post("/api/faults/scenario", Body::json(&scenario))));
     }
 
     fn request(self, request: Pin<Box<dyn Future<Output = Result<(), ApiError>>>>) {

@@ -24,6 +24,9 @@ pub struct Scenario {
     /// The time until the faults are healed, from 1 to 60.
     pub seconds: u64,
     pub faults: Vec<Fault>,
+    /// Faults that are injected or healed at the beginning, and stay so afterwards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lasting: Vec<Fault>,
 }
 
 /// The progress of a scenario.

@@ -86,8 +86,9 @@ impl ScenarioPlayer {
     async fn begin(&self, scenario: Scenario) -> Result<Playback, ServiceError> {
         let mut healer = self.healer.lock().await;
         heal_early(healer.take()).await;
-        if let Some(error) = self.faults.set_all(&scenario.faults).await.into_iter().next() {
-            heal(&self.faults, &scenario).await;
+        let faults = [&scenario.lasting[..], &scenario.faults].concat();
+        if let Some(error) = self.faults.set_all(&faults).await.into_iter().next() {
+            heal(&self.faults, &Scenario { faults, ..scenario }).await;
             return Err(error);
         }
         // A scenario without faults, such as the one after a partition, sends one message directly to each node that

@@ -142,10 +142,11 @@ from_params!(Scenario {
     watch: text_that(SHORT_TEXT_RULE),
     seconds: number_in(1..=MAX_SECONDS) => given,
     faults: objects(),
+    lasting: optional_objects().unwrap_or_default(),
 } then check_fault_count);
 
 fn check_fault_count(scenario: &Scenario) -> Result<(), ApiError> {
-    if scenario.faults.len() > MAX_FAULTS {
+    if scenario.faults.len() + scenario.lasting.len() > MAX_FAULTS {
         return Err(ApiError::invalid(format!(
             "A scenario has at most {MAX_FAULTS} faults."
         )));
