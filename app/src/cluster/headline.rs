@@ -93,7 +93,7 @@ const STATE_PHRASES: [(NodeState, &str, &str); 6] = [
 fn alive_clause(summary: &ClusterSummary) -> Vec<Piece> {
     vec![plain(format!(
         "{} of {} alive",
-        summary.alive.len(),
+        summary.answering().count(),
         summary.voters
     ))]
 }

@@ -151,6 +151,8 @@ pub struct ClusterSummary {
     pub alive: Vec<String>,
     /// Names of the other voters.
     pub lost: Vec<String>,
+    /// Names of the voters in `lost` that run, and still believe that they lead an earlier term.
+    pub deposed: Vec<String>,
     /// Names of the nodes whose events the gateway receives, members or not.
     pub live: Vec<String>,
     /// Names of the nodes whose process runs, even if they have not sent a status yet.
@@ -188,6 +190,11 @@ impl ClusterSummary {
         Self {
             nodes: names(|_| true),
             voters: alive.len() + lost.len(),
+            deposed: (nodes
+                .iter()
+                .filter(|node| node.live && node.deposed && lost.contains(&node.id)))
+            .map(|node| node.id.clone())
+            .collect(),
             alive,
             lost,
             live: names(|node| node.live),
@@ -209,6 +216,11 @@ impl ClusterSummary {
     /// Returns whether a leader has a majority, or some node could still win an election.
     pub fn has_quorum(&self) -> bool {
         self.verdict.outlook != Outlook::NoMajority
+    }
+
+    /// Returns the voters that the page calls alive: they run and answer the gateway, whether or not they are cut off.
+    pub fn answering(&self) -> impl Iterator<Item = &String> {
+        self.alive.iter().chain(&self.deposed)
     }
 }
 

@@ -11,8 +11,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 use wiber_api::{
-    node_state::NodeState,
-    view::{NodeView, newest_members},
+    node_state::ClusterSummary,
+    view::NodeView,
     words::{age, join_with_and},
 };
 use wiber_protocol::members::tolerated_failures;
@@ -165,23 +165,10 @@ impl EventContext<'_> {
 
     /// Returns a text that says how many voters still run without the node `gone`, and whether the majority is lost.
     fn describe_remaining_voters(&self, gone: usize) -> (String, bool) {
-        let others = self.nodes.iter().enumerate().filter(|(index, _)| *index != gone);
-        let running: Vec<&NodeView> = others
-            .filter_map(|(_, node)| node.process.is_running().then_some(*node))
-            .filter(|node| NodeState::of(node) != NodeState::Unresponsive)
-            .collect();
-        let (alive, all) = match newest_members(self.nodes.iter().copied()) {
-            Some(members) => {
-                let alive = members.voters().filter(|voter| {
-                    running.iter().any(|node| match &node.status {
-                        Some(status) => status.raft_id == voter.raft_id && status.out_of_service.is_none(),
-                        None => node.id == voter.id,
-                    })
-                });
-                (alive.count(), members.voters().count())
-            }
-            None => (running.len(), self.nodes.len()),
-        };
+        let summary =
+            ClusterSummary::of_nodes(&self.nodes.iter().map(|node| (*node).clone()).collect::<Vec<_>>());
+        let others = summary.answering().filter(|id| **id != self.nodes[gone].id);
+        let (alive, all) = (others.count(), summary.voters);
         let majority = all / 2 + 1;
         let text = match alive.cmp(&majority) {
             std::cmp::Ordering::Less => format!("{alive} of {all} alive: no majority."),
