@@ -92,6 +92,12 @@ fn agreed_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
         "No measured clock is wrong. The nodes compare their clocks and stamp messages with the time that most agree on."
             .to_owned()
     };
+    if let Some(offset_ms) = common_offset_ms(clocks) {
+        explanation = format!(
+            "The clocks agree, and cluster time is {} them. It moves towards them slowly, so that it never jumps.",
+            ahead_of_or_behind(-offset_ms)
+        );
+    }
     if !offline.is_empty() {
         let spare = agreeing.saturating_sub(clocks.majority());
         let warning = if spare == 0 {
@@ -105,6 +111,18 @@ fn agreed_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
         );
     }
     Headline::new(clauses, explanation)
+}
+
+/// Returns the smallest offset of several clocks, if all their error bars lie on one side of cluster time.
+fn common_offset_ms(clocks: &Clocks) -> Option<f64> {
+    let all: Vec<_> = clocks.clocks.iter().filter_map(|clock| clock.estimate).collect();
+    let is_one_sided =
+        all.iter().all(|of| of.lowest_ms() > 0.0) || all.iter().all(|of| of.highest_ms() < 0.0);
+    let offsets = all
+        .iter()
+        .map(|of| of.offset_ms)
+        .filter(|_| is_one_sided && all.len() > 1);
+    offsets.min_by(|one, other| one.abs().total_cmp(&other.abs()))
 }
 
 fn outvoted_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
@@ -223,6 +241,24 @@ mod tests {
         assert_eq!(
             headline_and_explanation(&clocks_agree()).0,
             "Cluster time is known to ± 14 µs · 3 of 3 clocks agree"
+        );
+    }
+
+    #[test]
+    fn cluster_time_outside_all_error_bars_is_explained() {
+        let mut nodes = clocks_agree();
+        assert!(
+            headline_and_explanation(&nodes)
+                .1
+                .starts_with("No measured clock is wrong.")
+        );
+        for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+            status.clock.offset_ms = Some(-0.4);
+        }
+        let explanation = headline_and_explanation(&nodes).1.replace(NBSP, " ");
+        assert!(
+            explanation.contains("cluster time is 400 µs ahead of them"),
+            "{explanation}"
         );
     }
 
