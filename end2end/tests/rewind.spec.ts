@@ -192,7 +192,7 @@ test('each lesson ends in harm only with its rule broken', async ({ dashboard, p
     await expect(step).toContainText('Step 2 of');
     await page.keyboard.press('Shift+ArrowRight');
     await expect(step).toContainText(isBroken ? ': the harm' : ': no harm');
-    expect((await page.locator('.told .harmed').count()) > 0).toBe(isBroken);
+    await expect(page.locator('.told .harmed')).toHaveText(isBroken ? [run === 7 ? /^read from/ : /^publish order-2/] : []);
     if (run === 1) {
       await expectGoodLooks(page, 'lesson');
       const frame = await player.frame();

@@ -249,7 +249,7 @@ fn client_answers(caption: &Caption) -> Markup {
             None => markup!("<i>no answer yet</i>"),
         };
         if told.harmed {
-            markup!("<li class=harmed><span>{}</span> {answer} <i class=broken>contradicts another answer</i></li>", told.request; answer)
+            markup!("<li class=harmed><span>{}</span> {answer} <i class=broken>this answer is wrong</i></li>", told.request; answer)
         } else {
             markup!("<li><span>{}</span> {answer}</li>", told.request; answer)
         }

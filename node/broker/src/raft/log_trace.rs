@@ -38,12 +38,14 @@ fn is_followed(entry: &LogEntry) -> bool {
 pub(super) fn trace_truncation(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
-    // Leave out the sentence "nothing acknowledged is lost" while a deliberate bug is switched on, because such a bug
-    // really can lose acknowledged entries. The simulation's lessons display this text with those bugs on.
-    let promise = if mutant::is_any_broken() {
-        ""
+    // The simulation's lessons show this text with deliberate bugs, which can lose committed and acknowledged entries.
+    let (kind, promise) = if mutant::is_any_broken() {
+        ("", "")
     } else {
-        ". No publisher got an OK for that, so nothing acknowledged is lost"
+        (
+            "uncommitted ",
+            ". No publisher got an OK for that, so nothing acknowledged is lost",
+        )
     };
     trace.record_entries_event(EventKind::Fault, term, first..=last, |event| {
         let entries = if first == last {
@@ -52,7 +54,7 @@ pub(super) fn trace_truncation(trace: &Trace, term: u64, kept: Option<u64>, end:
             format!("entries {first} to {last}")
         };
         event.detail = Some(format!(
-            "discards its uncommitted {entries}, which the new leader does not have{promise}"
+            "discards its {kind}{entries}, which the new leader does not have{promise}"
         ));
     });
 }

@@ -1,5 +1,4 @@
-//! The client of a lesson. It speaks the line protocol, keeps every answer, and detects broken guarantees from these answers
-//! alone.
+//! The client of a lesson. It speaks the line protocol, keeps every answer, and detects broken guarantees from these answers.
 
 use std::time::Duration;
 
@@ -33,8 +32,10 @@ pub(crate) enum Answer {
 /// The ways in which a read can contradict the cluster's earlier answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
-    /// The read lacks a message that was acknowledged.
+    /// A message was acknowledged, and is lost.
     Missing(&'static str),
+    /// The read lacks an acknowledged message that other nodes have.
+    Stale(&'static str),
     Twice(&'static str),
 }
 
@@ -90,12 +91,14 @@ impl Client {
         self.calls.iter().any(|call| call.acknowledges(message))
     }
 
-    /// Checks the last answer against the earlier ones. The last request must have been a read.
-    pub(crate) fn detect_harm(&self) -> Result<Option<Harm>> {
+    /// Checks the last answer against the earlier ones. The last request must have been a read. `is_committed` says whether
+    /// the logs of a majority have a message.
+    pub(crate) fn detect_harm(&self, is_committed: impl Fn(&str) -> bool) -> Result<Option<Harm>> {
         let Some(Answer::Messages(read)) = self.last_answer() else {
             anyhow::bail!("the last answer is no read: {:?}", self.last_answer());
         };
         let judge = |message| match read.iter().filter(|text| *text == message).count() {
+            0 if self.has_ok(message) && is_committed(message) => Some(Harm::Stale(message)),
             0 if self.has_ok(message) => Some(Harm::Missing(message)),
             0 | 1 => None,
             _ => Some(Harm::Twice(message)),
@@ -103,9 +106,15 @@ impl Client {
         Ok(self.published().find_map(judge))
     }
 
-    /// Describes all calls of the client. If `harm` names a missing or duplicated message, marks the call that got an
-    /// `OK` for that message.
+    /// Describes all calls of the client, and marks the one whose answer was wrong: a stale read, or else the last `OK`
+    /// for the message that is lost or doubled.
     pub(crate) fn describe_calls(&self, harm: Option<Harm>) -> Vec<ClientRequest> {
+        let wrong = harm.and_then(|harm| match harm {
+            Harm::Stale(_) => self.calls.last(),
+            Harm::Missing(message) | Harm::Twice(message) => {
+                self.calls.iter().rfind(|call| call.acknowledges(message))
+            }
+        });
         let describe = |call: &Call| ClientRequest {
             request: match call.request {
                 Request::Publish(message) => format!("publish {message} to {}", call.node),
@@ -116,8 +125,7 @@ impl Client {
                 Answer::Messages(texts) => texts.join(", "),
                 Answer::Disconnected => "no answer: the connection broke".to_owned(),
             }),
-            harmed: harm
-                .is_some_and(|(Harm::Missing(message) | Harm::Twice(message))| call.acknowledges(message)),
+            harmed: wrong.is_some_and(|wrong| std::ptr::eq(wrong, call)),
         };
         self.calls.iter().map(describe).collect()
     }

@@ -10,7 +10,7 @@ use wiber_state::mutant::{Mutant, set_active_mutant};
 use crate::{
     client::{
         Answer,
-        Harm::{Missing, Twice},
+        Harm::{Missing, Stale, Twice},
         Request::{Publish, Read},
     },
     stage::Stage,
@@ -283,9 +283,7 @@ async fn play_read_lesson(stage: &mut Stage, is_broken: bool) -> Result<()> {
         let ending = format!(
             "The read is stale: {old} answers alone and leaves out order-2, for which the client already has an OK."
         );
-        return stage
-            .read_and_conclude(old, Some(Missing("order-2")), ending)
-            .await;
+        return stage.read_and_conclude(old, Some(Stale("order-2")), ending).await;
     }
     ensure!(matches!(stage.send_and_wait(old, Read).await?, Answer::Error(_)));
     stage.add_step(format!(

@@ -256,7 +256,14 @@ impl Stage {
     ) -> Result<()> {
         self.send_and_wait(node, Request::Read).await?;
         self.wait_for_commit_propagation().await?;
-        let harm = self.client.detect_harm()?;
+        let logs = (self.watchers.iter_mut()).map(|watcher| watcher.read_log(&self.client));
+        let logs = logs.collect::<Result<Vec<_>>>()?;
+        let harm = self.client.detect_harm(|message| {
+            let holders = logs
+                .iter()
+                .filter(|log| log.messages.iter().any(|held| held.label == message));
+            holders.count() > logs.len() / 2
+        })?;
         ensure!(harm == expected, "the harm is {harm:?} instead of {expected:?}");
         self.add_caption(sentence.into(), harm)
     }

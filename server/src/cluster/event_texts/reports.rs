@@ -42,14 +42,14 @@ pub(in crate::cluster) fn events_from_status(
         let open = match before.last_log_index.saturating_sub(before.commit_index) {
             0 => String::new(),
             count => format!(
-                " It had {}: the next leader commits those that it has, and the others are discarded.",
-                count_with_noun(count, "uncommitted entry", "uncommitted entries")
+                " It had not committed {}: the next leader commits those that it has, and the others are discarded.",
+                count_with_noun(count, "entry", "entries")
             ),
         };
         say(format!("{id} no longer leads{why}.{open}"), false);
     }
     if let Some(entries) = before.and_then(|before| discarded_entries(before, after)) {
-        let count = count_with_noun(entries.count, "uncommitted entry", "uncommitted entries");
+        let count = count_with_noun(entries.count, "entry", "entries");
         let first = group_digits(entries.first_index);
         say(
             format!("{id} has discarded {count} from index {first} on, and takes the leader’s instead."),
