@@ -7,6 +7,7 @@
 pub mod delivery;
 mod forms;
 pub mod line;
+mod links;
 mod list;
 mod open;
 pub mod state;
@@ -38,6 +39,7 @@ use crate::{
     reconnect::Link,
     rest,
     ui::{
+        early_input::typed_early,
         parts::{link as anchor, link_rel},
         title_text,
     },
@@ -127,6 +129,10 @@ pub struct MessengerContext {
     pub read_by_other: Memo<u64>,
     /// The offset of the newest message that was on the screen.
     pub seen: RwSignal<u64>,
+    /// The person's read marker when the conversation was opened, if later messages were unread.
+    pub unread_after: RwSignal<Option<u64>>,
+    /// Whether a message on the screen came from an application's user.
+    pub has_users: RwSignal<bool>,
     /// The link to the topic that the two people normally share, if a different topic is open.
     pub sorted_href: Memo<String>,
 }
@@ -179,7 +185,7 @@ pub fn OneConversation(
     );
     view! {
         <section class="conversation" aria-label=move || format!("{}{}", convo.get(), ["", ", second person"][seat.map_or(0, |seat| seat.number)])>
-            <Suspense fallback=move || view! { <p class="nothing">"Loading the conversation."</p> }>
+            <Suspense fallback=move || view! { <p class="nothing loading">"Loading the conversation."</p> }>
                 {move || Suspend::new(async move {
                     let history = history.await;
                     let convo = convo.get_untracked();
@@ -249,8 +255,8 @@ fn Loaded(
         link: RwSignal::new(Link::default()),
         stalled: RwSignal::new(None),
         consistency: RwSignal::new(consistency),
-        sender: RwSignal::new(sender),
-        draft: RwSignal::new(String::new()),
+        sender: RwSignal::new(typed_early(&forms::field_id("sender", seat)).unwrap_or(sender)),
+        draft: RwSignal::new(typed_early(&forms::field_id("say", seat)).unwrap_or_default()),
         send_error: RwSignal::new(api::submitted_form_error(&[Publish::PATH]).map(|error| error.detail)),
         #[cfg(feature = "hydrate")]
         is_sending: StoredValue::new(false),

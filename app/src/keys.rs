@@ -51,12 +51,26 @@ const LISTED_SHORTCUTS: [(&str, &str); 11] = [
 pub struct Keys {
     /// The time at which `g` was pressed; `None` if another key was pressed after it.
     g_at_ms: Option<f64>,
+    /// The time of the last letter that was no shortcut, or that followed one.
+    typed_at_ms: Option<f64>,
 }
 
 impl Keys {
     /// Returns the action of a key press, if it has one. The caller must not pass keys that are typed into a text field
     /// or pressed with Ctrl, Alt or Meta.
+    ///
+    /// Somebody who types a sentence beside a text field triggers nothing in its middle.
     pub fn press(&mut self, key: &str, now_ms: f64) -> Option<KeyAction> {
+        let is_typing = (self.typed_at_ms).is_some_and(|at_ms| now_ms - at_ms <= KEY_SEQUENCE_TIMEOUT_MS);
+        let action = self.action(key, now_ms).filter(|_| !is_typing);
+        let is_letter = key.chars().count() == 1 && key.starts_with(char::is_alphabetic);
+        if is_letter && (is_typing || action.is_none() && self.g_at_ms.is_none()) || is_typing && key == " " {
+            self.typed_at_ms = Some(now_ms);
+        }
+        action
+    }
+
+    fn action(&mut self, key: &str, now_ms: f64) -> Option<KeyAction> {
         let after_g = self
             .g_at_ms
             .take()
@@ -164,6 +178,16 @@ mod tests {
         assert_eq!(keys.press("c", KEY_SEQUENCE_TIMEOUT_MS + 1.0), None);
         keys.press("g", 5_000.0);
         assert_eq!(keys.press("p", 5_100.0), Some(KeyAction::Pause));
+    }
+
+    #[test]
+    fn a_sentence_beside_a_text_field_triggers_nothing() {
+        let (mut keys, mut now_ms) = (Keys::default(), 0.0);
+        for letter in "do not let them pay, go to 1".chars() {
+            now_ms += 300.0;
+            assert_eq!(keys.press(&letter.to_string(), now_ms), None, "{letter}");
+        }
+        assert_eq!(keys.press("m", now_ms + 2_000.0), Some(KeyAction::Publish));
     }
 
     #[test]

@@ -10,7 +10,11 @@ use crate::prefix::prefixed;
 #[derive(Clone, Copy)]
 pub struct IsPlayground(pub bool);
 
-/// Passes the [`UserRole`] and [`IsPlayground`] contexts from the server to the browser. A user who needs no token has no role.
+/// A Leptos context. True if the gateway has a port for an application's users.
+#[derive(Clone, Copy)]
+pub struct ServesUsers(pub bool);
+
+/// Passes the contexts [`UserRole`], [`IsPlayground`] and [`ServesUsers`] from the server to the browser. A user who needs no token has no role.
 pub fn share_role() {
     // Use a function pointer instead of a closure, to keep the wasm file small. Each closure has its own type, so
     // `SharedValue::new_str` would be compiled once for this call and once for the call in `share_prefix`.
@@ -25,6 +29,13 @@ pub fn share_role() {
             .to_owned()
     };
     provide_context(IsPlayground(!SharedValue::new_str(mark).into_inner().is_empty()));
+    let mark: fn() -> String = || {
+        use_context()
+            .filter(|ServesUsers(serves)| *serves)
+            .map_or("", |_| "users")
+            .to_owned()
+    };
+    provide_context(ServesUsers(!SharedValue::new_str(mark).into_inner().is_empty()));
 }
 
 /// Returns whether the user has at least the role `needed`.

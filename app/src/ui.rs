@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod controls;
 #[cfg(feature = "hydrate")]
 pub(crate) mod download;
+pub(crate) mod early_input;
 pub mod glossary;
 pub mod headline;
 pub(crate) mod parts;

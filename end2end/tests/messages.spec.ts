@@ -112,6 +112,71 @@ test('on a phone, a draft stays, only what is in sight is read, and leaving a pe
   await (await asked).dismiss();
 });
 
+test('nothing typed is cut, and a message has its direction, its links and the unread line', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/status of 403/);
+  await cluster.startNodes();
+  const write = (from: string, to: string, text: string, id?: string) => page.request.post('/api/conversations/messages', { data: { from, to, text, id } });
+  await write('ada', 'bob', 'Well?');
+  for (const text of ['שלחתי PDF אתמול', 'See https://example.org/a?b=1, or <b>not</b>']) await write('bob', 'ada', text);
+  const [ada, sentence] = [seat(page), 'do not let them sell it'];
+  await dashboard.open('/messages?as=ada');
+
+  await test.step('typing begins while the conversation loads', async () => {
+    let release = () => {};
+    const held = new Promise<void>((resolve) => (release = resolve));
+    await page.route('**/api/fn/history', (route) => held.then(() => route.continue()));
+    await ada.rows.click();
+    await expect(ada.root).toContainText('Loading the conversation');
+    await page.keyboard.type(sentence.slice(0, 12));
+    release();
+    await expect(ada.box).toBeFocused();
+    await page.keyboard.type(`${sentence.slice(12)}\n`);
+    await expect(ada.messages.last().locator('.text')).toHaveText(sentence);
+  });
+  await expect(ada.root.locator('.first-unread')).toContainText('PDF');
+  await expect(ada.root.locator('.first-unread .text')).toHaveCSS('direction', 'rtl');
+  await expect(ada.root.locator('.text a')).toHaveAttribute('href', 'https://example.org/a?b=1');
+  await expectGoodLooks(page, 'messages-unread');
+
+  await test.step('a refused message survives a reload, and joins the draft', async () => {
+    await page.request.put('/api/users/bob/blocks/ada');
+    await ada.messages.first().click();
+    await page.keyboard.type('my answer\n');
+    await expect(ada.messages.last()).toContainText('refused');
+    page.once('dialog', (dialog) => dialog.accept());
+    await page.reload();
+    await dashboard.expectLive();
+    await ada.box.fill('a draft');
+    await dashboard.press('edit');
+    await expect(ada.box).toHaveValue('a draft\nmy answer');
+  });
+
+  await test.step("a look at an application's user sends no receipt", async () => {
+    await write('eve', 'ada', 'Are you there?', `${'0'.repeat(24)}:1`);
+    await ada.rows.filter({ hasText: 'eve' }).click();
+    const receipt = ada.root.getByRole('button', { name: 'Mark as read by ada' });
+    await expect(receipt).toBeVisible();
+    await write('eve', 'ada', 'Hello?');
+    await expect(ada.rows.first()).toContainText('2 unread');
+    await receipt.click();
+    await expect(ada.rows.first()).not.toContainText('unread');
+  });
+});
+
+test('what is typed before the page comes alive stays', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  let release = () => {};
+  const held = new Promise<void>((resolve) => (release = resolve));
+  await page.route('**/*.wasm', (route) => held.then(() => route.continue()));
+  await page.goto('/', { waitUntil: 'commit' });
+  await page.getByLabel('Sender').fill('ada');
+  await page.getByLabel('Message', { exact: true }).fill('early');
+  release();
+  await dashboard.expectLive();
+  await page.keyboard.type(' bird\n');
+  await expect(page.getByRole('log', { name: 'Messages' }).getByRole('listitem')).toHaveText([/^adaearly bird/]);
+});
+
 test('a reader scrolls back to the first message, and finds every conversation', async ({ cluster, dashboard, page }) => {
   const port = cluster.port(await cluster.startNodes());
   const lines = (count: number, line: (n: number) => string) => Array.from({ length: count }, (_, n) => `PUB ${line(n + 1)}\n`).join('');

@@ -74,6 +74,9 @@ pub struct UnconfirmedMessage {
     pub sent: u32,
     #[serde(default)]
     pub(super) seen: u64,
+    /// Why the cluster has refused the message. It is then kept for its text, and not sent again.
+    #[serde(default)]
+    pub(super) refusal: Option<String>,
 }
 
 impl Delivery {

@@ -4,10 +4,15 @@ use leptos::{html, prelude::*, server_fn::ServerFn};
 
 use wiber_protocol::conversation::{people_of, side_of};
 
-use super::Context;
-use crate::{api::Publish, prefix::prefixed};
+use super::{Context, MessengerContext};
+use crate::{api::Publish, prefix::prefixed, ui::early_input::EARLY};
 #[cfg(feature = "hydrate")]
 use leptos_router::hooks::{use_location, use_navigate};
+
+/// Returns the id of the field `sender`, or of the message box `say`.
+pub(super) fn field_id(name: &str, seat: Option<MessengerContext>) -> String {
+    seat.map_or_else(|| name.to_owned(), |seat| format!("{name}-{}", seat.number))
+}
 
 /// The form that sends a message.
 pub(super) fn message_form(context: Context) -> AnyView {
@@ -39,19 +44,22 @@ pub(super) fn message_form(context: Context) -> AnyView {
             <input type="hidden" name="convo" value=convo />
             <input type="hidden" name="exact" value="true" />
             <input
+                id=field_id("sender", context.seat)
+                data-early=EARLY.filter(|_| !is_seated)
                 type=if is_seated { "hidden" } else { "text" }
                 aria-label=(!is_seated).then_some("Sender")
                 class="sender"
                 name="sender"
                 autocomplete="off"
-                maxlength="64"
                 placeholder="sender"
                 value=context.sender.get_untracked()
                 prop:value=context.sender
                 on:input=move |event| context.sender.set(event_target_value(&event))
             />
             <textarea
-                id=context.seat.map(|seat| format!("say-{}", seat.number))
+                id=field_id("say", context.seat)
+                data-early=EARLY
+                dir="auto"
                 aria-label="Message"
                 class="message"
                 name="message"

@@ -1,9 +1,10 @@
-//! Keeps unconfirmed messages in the browser's session storage. When the conversation is opened again or the page is
-//! reloaded, these messages are sent again with the same ids.
+//! Keeps the draft, and unconfirmed and refused messages, in the browser's session storage. When the conversation is opened again or the page is
+//! reloaded, the unconfirmed ones are sent again with the same ids.
 
 use leptos::prelude::*;
 
-use super::{Context, delivery::UnconfirmedMessage, state::Transcript};
+use super::{Context, delivery::UnconfirmedMessage, forms::field_id, state::Transcript};
+use crate::ui::{controls::focus, early_input::take_typed_ahead};
 
 /// The prefix of the key in the session storage. The rest of the key is the conversation's id and, in the messenger, the
 /// person's name.
@@ -14,7 +15,7 @@ const STORAGE_KEY_PREFIX: &str = "wiber outbox ";
 pub(super) fn persist_outbox(context: Context) -> bool {
     let key = storage_key(context);
     let kept = load_unconfirmed(&key);
-    persist_draft(context.draft, format!("draft of {key}"));
+    persist_draft(context, format!("draft of {key}"));
     warn_before_closing();
     if !kept.is_empty() {
         context.transcript.update(|transcript| transcript.restore(kept));
@@ -24,11 +25,22 @@ pub(super) fn persist_outbox(context: Context) -> bool {
     context.transcript.with_untracked(Transcript::has_unsent)
 }
 
-fn persist_draft(draft: RwSignal<String>, key: String) {
-    if let Some(text) = storage().and_then(|storage| storage.get_item(&key).ok()?) {
-        draft.set(text);
-    }
+fn persist_draft(Context { draft, seat, .. }: Context, key: String) {
+    let kept = storage()
+        .and_then(|storage| storage.get_item(&key).ok()?)
+        .unwrap_or_default();
+    let (id, typed) = (field_id("say", seat), draft.get_untracked());
+    // After a reload, some browsers put the draft into the field themselves.
+    let kept = if typed.starts_with(&kept) { "" } else { &kept };
+    draft.set([kept, &typed].concat());
     Effect::new(move |_| set_storage_item(&key, &draft.read()));
+    // The field is on the page by the next frame.
+    request_animation_frame(move || {
+        if let Some(typed) = take_typed_ahead(&id) {
+            draft.try_update(|draft| draft.push_str(&typed));
+            focus(&format!("#{id}"));
+        }
+    });
 }
 
 /// If any outbox holds a message, makes the browser ask for confirmation before the user leaves the page. The outboxes

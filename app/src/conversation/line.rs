@@ -11,12 +11,17 @@ use wiber_protocol::conversation::split_sender;
 use super::{
     Context,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
+    links,
+    list::Marks,
     state::Line,
 };
 use crate::{
     pages,
     reactive::derived,
-    ui::{clock::Clock, parts::link_rel},
+    ui::{
+        clock::Clock,
+        parts::{link_rel, text_if},
+    },
 };
 
 /// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
@@ -135,9 +140,21 @@ fn body(record: &MessageView, text: &str) -> AnyView {
             ),
         ),
         (None, None) if text.is_empty() => (None, "no text".to_owned()),
-        (None, None) => return text.to_owned().into_any(),
+        (None, None) => return with_links(text),
     };
     view! { {shown}<a href=pages::record(&record.topic, record.offset)>{link}</a> }.into_any()
+}
+
+fn with_links(text: &str) -> AnyView {
+    let parts = links::parts(text).into_iter().map(|(part, is_address)| {
+        let part = part.to_owned();
+        if is_address {
+            view! { <a class="address" href=part.clone() target="_blank" rel="external noreferrer">{part.clone()}</a> }.into_any()
+        } else {
+            part.into_any()
+        }
+    });
+    parts.collect::<Vec<_>>().into_any()
 }
 
 pub fn stored_status(stored: &StoredMessage) -> StatusText {
@@ -197,7 +214,7 @@ pub fn key(line: &Line) -> String {
     }
 }
 
-pub(super) fn line_view(line: Line, context: Context) -> AnyView {
+pub(super) fn line_view(line: Line, context: Context, marks: Marks) -> AnyView {
     match line {
         Line::Deleted { from, to } => {
             let range = if from == to {
@@ -207,12 +224,12 @@ pub(super) fn line_view(line: Line, context: Context) -> AnyView {
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
-        Line::Stored(stored) => stored_view(&stored, context),
+        Line::Stored(stored) => stored_view(&stored, context, marks),
         Line::Outgoing(outgoing) => outgoing_view(outgoing, context),
     }
 }
 
-fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> AnyView {
+fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, marks: Marks) -> AnyView {
     let convo = &stored.view.topic;
     let status = stored_status(stored);
     let view = &stored.view;
@@ -224,10 +241,16 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> A
     let is_plain = own_seat.is_some() || seat.is_some_and(|seat| !seat.is_room && is_from(seat.other));
     let (offset, href) = (view.offset, pages::message(convo, view.offset));
     let rel = link_rel(&href);
-    let (place, words) = match seat {
-        Some(_) => (position_text(None, Some(view.logical_time)), String::new()),
-        None => (status.place, status.words),
-    };
+    let (lamport, words) = (view.logical_time, text_if(seat.is_none(), status.words));
+    let place = derived(move || match seat {
+        Some(_) => format!("Lamport{NBSP}{}", marks.numbering.read().text(lamport)),
+        None => status.place.clone(),
+    });
+    let about = format!(
+        "Follow this message through the cluster. Its Lamport time is {}. That time orders events, and is no position in the log. It jumps when a node restarts.",
+        group_digits(lamport)
+    );
+    let begins_unread = derived(move || marks.first_unread.get() == Some(offset));
     let receipt = own_seat.map(|seat| {
         let word = derived(move || {
             if seat.read_by_other.get() >= offset {
@@ -250,16 +273,17 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> A
         <li
             class="message"
             class:own=stored.own.is_some() || own_seat.is_some()
+            class:first-unread=begins_unread
             data-message-id=view.message_id.clone()
             data-offset=view.offset
             data-lamport=view.logical_time
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
-            <span class="from" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
-            <span class="text">{body(view, message)}</span>
+            <span class="from" dir="auto" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
+            <span class="text" dir="auto">{body(view, message)}</span>
             <span class="state">
                 {status.step.filter(|_| seat.is_none()).map(progress_squares)}
-                <a class="place" title="Follow this message through the cluster. The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=href rel=rel>{place}</a>
+                <a class="place" title=about href=href rel=rel>{place}</a>
                 {delete}
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
@@ -289,21 +313,20 @@ fn outgoing_view(
     let is_refused = matches!(outgoing.delivery, Delivery::Refused { .. });
     let pending = (seat.is_some() && !outgoing.delivery.is_final()).then_some("pending: ");
     let id = outgoing.message_id.clone();
-    // Removes a refused message from the page. Puts its text back into the input field, unless the user has written
-    // something there.
+    // Moves a refused message into the input field, below what the user has written there.
     let take_back = move |_| {
         if let Some(text) = transcript
             .try_update(|transcript| transcript.dismiss(&id))
             .flatten()
-            && draft.with_untracked(String::is_empty)
         {
-            draft.set(text);
+            draft
+                .update(|draft| *draft = [draft.as_str(), &text_if(!draft.is_empty(), "\n"), &text].concat());
         }
     };
     view! {
         <li class="message own" data-message-id=outgoing.message_id data-state=step>
-            <span class="from" class:vh=seat.is_some()>{outgoing.sender}</span>
-            <span class="text">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
+            <span class="from" dir="auto" class:vh=seat.is_some()>{outgoing.sender}</span>
+            <span class="text" dir="auto">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
             <span class="state" class:alarm=status.alarm>
                 {status.step.map(progress_squares)}
                 {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}

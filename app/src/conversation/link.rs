@@ -296,7 +296,7 @@ async fn send_saved_outbox(key: &str, to: &Destination) {
     let mut backoff = Backoff::default();
     while let Some(next) = keep::load_unconfirmed(key)
         .into_iter()
-        .next()
+        .find(|next| next.refusal.is_none())
         .filter(|next| next.message_id != stored)
     {
         match try_publish(to, &next.message_id, next.sender, next.text, next.seen).await {

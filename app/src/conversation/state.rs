@@ -189,6 +189,11 @@ impl Transcript {
         newest.map_or(0, |stored| stored.view.offset)
     }
 
+    /// Returns the stored messages and notices, oldest first.
+    pub fn stored(&self) -> impl Iterator<Item = &MessageView> {
+        self.stored.iter().map(|stored| &stored.view)
+    }
+
     /// Returns the offset of the oldest stored message.
     pub fn first_offset(&self) -> Option<u64> {
         Some(self.stored.front()?.view.offset)
@@ -339,17 +344,21 @@ impl Transcript {
         self.outbox.remove(place).map(|outgoing| outgoing.text)
     }
 
-    /// Returns the unconfirmed messages, which the caller saves in case the page is closed.
+    /// Returns the unconfirmed and the refused messages, which the caller saves in case the page is closed.
     pub fn unconfirmed(&self) -> Vec<UnconfirmedMessage> {
         self.outbox
             .iter()
-            .filter(|outgoing| !outgoing.delivery.is_final())
+            .filter(|outgoing| !matches!(outgoing.delivery, Delivery::Acknowledged(_)))
             .map(|outgoing| UnconfirmedMessage {
                 message_id: outgoing.message_id.clone(),
                 sender: outgoing.sender.clone(),
                 text: outgoing.text.clone(),
                 sent: outgoing.sent,
                 seen: outgoing.seen,
+                refusal: match &outgoing.delivery {
+                    Delivery::Refused { why } => Some(why.clone()),
+                    _ => None,
+                },
             })
             .collect()
     }
@@ -362,7 +371,9 @@ impl Transcript {
                 && let Some(outgoing) = self.outbox.back_mut()
             {
                 (outgoing.sent, outgoing.seen) = (sent, kept.seen);
-                if sent > 0 {
+                if let Some(why) = kept.refusal {
+                    outgoing.delivery = Delivery::Refused { why };
+                } else if sent > 0 {
                     let why = "The page was closed before the answer arrived.".to_owned();
                     outgoing.delivery = Delivery::Unknown { sent, why };
                 }

@@ -400,3 +400,13 @@ fn a_notice_removes_its_message_wherever_that_comes_from_and_has_no_line() {
         (3, 7)
     );
 }
+
+#[test]
+fn a_refused_message_survives_a_reload_and_is_not_sent_again() {
+    let (mut before, mut after) = (Transcript::default(), Transcript::default());
+    before.queue("m1".into(), "alice", "a long letter").unwrap();
+    before.mark_refused("m1", "blocked");
+    after.restore(before.unconfirmed());
+    assert_eq!(after.send_next(0), None);
+    assert_eq!(after.dismiss("m1").as_deref(), Some("a long letter"));
+}

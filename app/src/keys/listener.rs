@@ -7,7 +7,10 @@ use wasm_bindgen::JsCast;
 use web_sys::{HtmlElement, KeyboardEvent};
 
 use super::{KeyAction, Keys, PUBLISH_BOX, show};
-use crate::live::{Connection, use_live};
+use crate::{
+    live::{Connection, use_live},
+    ui::early_input::TYPED_AHEAD,
+};
 
 /// The key in the browser's local storage. Its value is `on` or `off`.
 const STORAGE_KEY: &str = "shortcuts";
@@ -40,7 +43,10 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     let keys = StoredValue::new(Keys::default());
     let handle = window_event_listener(ev::keydown, move |event| {
         let is_modified = event.ctrl_key() || event.alt_key() || event.meta_key();
-        if !enabled.get_untracked() || is_modified || event.default_prevented() || is_typing(&event) {
+        if is_modified || event.default_prevented() || is_typing(&event) {
+            return;
+        }
+        if type_into_messenger(&event).is_some() || !enabled.get_untracked() {
             return;
         }
         let key = event.key();
@@ -89,6 +95,32 @@ fn is_typing(event: &KeyboardEvent) -> bool {
                 || element.is_content_editable()
                 || matches!(element.closest("dialog[open]:not(.keys)"), Ok(Some(_)))
         })
+}
+
+/// In an open conversation of the Messages page, every character belongs to the message. Returns `None` for another key.
+fn type_into_messenger(event: &KeyboardEvent) -> Option<()> {
+    let (key, target) = (event.key(), event.target()?.dyn_into::<HtmlElement>().ok()?);
+    let seat = match target.closest(".seat > .is-open").ok()? {
+        None if matches!(target.tag_name().as_str(), "BODY" | "MAIN") => {
+            document().query_selector(".seat > .is-open").ok()??
+        }
+        seat => seat?,
+    };
+    let typed = seat.get_attribute(TYPED_AHEAD);
+    // Until a text has begun, the space bar presses buttons and scrolls.
+    if key.chars().count() != 1 || key == " " && typed.is_none() {
+        return None;
+    }
+    if typed.is_none()
+        && let Some(field) = seat.query_selector(PUBLISH_BOX).ok()?
+    {
+        // The browser puts the character into the field that has the focus after this event.
+        return field.dyn_into::<HtmlElement>().ok()?.focus().ok();
+    }
+    seat.query_selector(".loading, .say").ok()??;
+    event.prevent_default();
+    seat.set_attribute(TYPED_AHEAD, &(typed.unwrap_or_default() + &key))
+        .ok()
 }
 
 /// Moves the focus to the message box as soon as the page with the box is rendered. Gives up after a second.

@@ -145,7 +145,7 @@ fn row(side: PersonParams, feed: Feed, topic: String) -> AnyView {
                 aria-current=current
                 data-noscroll
                 on:click=move |event| {
-                    // If the keyboard caused the click (`detail` is 0), move the focus to the message box.
+                    // After a tap, the focus would open a phone's keyboard. After a click, the first letter moves it.
                     if event.detail() == 0 {
                         focus_soon(side, "textarea");
                     }

@@ -7,7 +7,10 @@ use crate::{
     markup::markup,
     prefix::prefixed,
     reactive::memo,
-    ui::parts::{block, link_navigator, link_rel},
+    ui::{
+        early_input::{EARLY, typed_early},
+        parts::{block, link_navigator, link_rel},
+    },
 };
 
 pub(super) fn name_form(
@@ -16,7 +19,8 @@ pub(super) fn name_form(
     label: &'static str,
     action: &'static str,
 ) -> AnyView {
-    let (name, follow) = (RwSignal::new(String::new()), link_navigator());
+    let (id, follow) = (format!("name-{}", side.key(parameter)), link_navigator());
+    let name = RwSignal::new(typed_early(&id).unwrap_or_default());
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
         let href = side.with_params(&[(parameter, Some(name.read().trim()))]).href();
@@ -48,6 +52,8 @@ pub(super) fn name_form(
             <label>
                 <span>{label}</span>
                 <input
+                    id=id
+                    data-early=EARLY
                     name=side.key(parameter)
                     required
                     autocomplete="off"

@@ -1,4 +1,5 @@
-//! The open conversation or room in one person's messenger. It marks the messages on the screen as read.
+//! The open conversation or room in one person's messenger. It marks the messages on the screen as read, unless they
+//! are those of an application's users.
 
 use leptos::{prelude::*, task::spawn_local};
 use wiber_api::{role::UserRole, words::percent_encode};
@@ -12,9 +13,9 @@ use crate::{
     conversation::{MessengerContext, OneConversation, mark_read},
     reactive::{each_name, memo},
     reconnect::retry_pause,
-    role::has_role,
+    role::{ServesUsers, has_role},
     ui::{
-        controls::{note, text},
+        controls::{button, note, text},
         parts::{link, text_if},
     },
 };
@@ -83,6 +84,8 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         delete_button: has_role(UserRole::Operate).then_some(delete_button),
         read_by_other: memo(move || listed.read().read_by_other),
         seen: RwSignal::new(0),
+        unread_after: RwSignal::new(None),
+        has_users: RwSignal::new(use_context().is_some_and(|ServesUsers(serves)| serves)),
         sorted_href: memo(move || side.with_params(&[("topic", sorted.as_deref())]).href()),
     };
     let participants = is_room.then(|| participants(&topic));
@@ -93,13 +96,44 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         )
     });
     let convo = memo(move || topic.clone());
-    let failure = mark_seen(seat, convo, memo(move || listed.read().read));
-    view! { <OneConversation convo seat />{note("outside small", outside)}{participants}{note("alarm small", failure.into())} }.into_any()
+    let (is_listed, is_asked) = (memo(move || page.read().is_some()), RwSignal::new(false));
+    Effect::new(move |_| {
+        let listed = listed.read_untracked();
+        if is_listed.get() && listed.unread > 0 {
+            seat.unread_after.set(Some(listed.read));
+        }
+    });
+    // The other person would take an operator's look for the person's own.
+    let only_looks = memo(move || seat.has_users.get() && !is_asked.get());
+    let may_mark = memo(move || is_listed.get() && !only_looks.get() && !seat.is_outsider.get());
+    let failure = mark_seen(seat, convo, memo(move || listed.read().read), may_mark);
+    let ask = text(move || {
+        let has_unread = only_looks.get() && listed.read().unread > 0;
+        text_if(
+            has_unread,
+            format!(
+                "Looking sends no read receipt. Mark as read by {}",
+                seat.person.read_value()
+            ),
+        )
+    });
+    let notes = vec![
+        button("word receipt", ask, move || is_asked.set(true)),
+        note("outside small", outside),
+        participants.into_any(),
+        note("alarm small", failure.into()),
+    ];
+    view! { <OneConversation convo seat />{notes} }.into_any()
 }
 
 /// Marks the seen messages as read. Sends one request at a time, and retries until the request succeeds or is refused.
 /// Returns the last error.
-fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
+fn mark_seen(
+    seat: MessengerContext,
+    topic: Memo<String>,
+    read: Memo<u64>,
+    may_mark: Memo<bool>,
+) -> RwSignal<String> {
     let (failure, is_marking, marked) = (
         RwSignal::new(String::new()),
         RwSignal::new(false),
@@ -109,7 +143,7 @@ fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> Rw
         // Read `is_marking` before any early return, so that this effect reruns when a mark-as-read request ends. The
         // rerun clears the error of a request that failed although its messages already count as read.
         let (seen, is_busy) = (seat.seen.get(), is_marking.get());
-        if seen <= read.get() || seat.is_outsider.get() {
+        if seen <= read.get() || !may_mark.get() {
             marked.set_value(0);
             return failure.set(String::new());
         }

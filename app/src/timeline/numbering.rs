@@ -27,9 +27,18 @@ impl Numbering {
     /// Chooses what to subtract from the Lamport times `times` to keep the shown numbers small. `times` must be in
     /// rising order.
     pub fn from_times(times: impl IntoIterator<Item = u64>) -> Self {
+        Self::with_jumps_from(JUMP_TICKS.unsigned_abs(), times)
+    }
+
+    /// Like [`Self::from_times`], and begins a new base after each step of at least `jump`. A time that does not rise is
+    /// left out.
+    pub fn with_jumps_from(jump: u64, times: impl IntoIterator<Item = u64>) -> Self {
         let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
         for first in times {
-            if bases.is_empty() || first - previous >= JUMP_TICKS.unsigned_abs() {
+            let Some(step) = first.checked_sub(previous) else {
+                continue;
+            };
+            if bases.is_empty() || step >= jump {
                 let used = bases.last().map_or(0, |base| previous - base.value + 1);
                 bases.push(Base {
                     first,

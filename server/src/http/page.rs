@@ -76,6 +76,7 @@ fn provide_page_contexts(gateway: &GatewayState) {
     provide_context(wiber_app::role::IsPlayground(
         std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some(),
     ));
+    provide_context(wiber_app::role::ServesUsers(gateway.app_figures.is_some()));
     if let Some(answers) = use_context().and_then(|mut parts: Parts| parts.extensions.remove::<Answers>()) {
         provide_context(answers);
     }
