@@ -9,6 +9,7 @@ mod forms;
 pub mod line;
 mod links;
 mod list;
+mod marks;
 mod open;
 pub mod state;
 
@@ -137,6 +138,11 @@ pub struct MessengerContext {
     pub sorted_href: Memo<String>,
 }
 
+/// Returns the id of the field `sender`, or of the message box `say`.
+fn field_id(name: &str, seat: Option<MessengerContext>) -> String {
+    seat.map_or_else(|| name.to_owned(), |seat| format!("{name}-{}", seat.number))
+}
+
 /// Stores that `person` has read `topic` up to `offset`.
 pub async fn mark_read(topic: &str, person: &str, offset: u64) -> Result<(), ApiError> {
     #[derive(serde::Serialize)]
@@ -255,8 +261,8 @@ fn Loaded(
         link: RwSignal::new(Link::default()),
         stalled: RwSignal::new(None),
         consistency: RwSignal::new(consistency),
-        sender: RwSignal::new(typed_early(&forms::field_id("sender", seat)).unwrap_or(sender)),
-        draft: RwSignal::new(typed_early(&forms::field_id("say", seat)).unwrap_or_default()),
+        sender: RwSignal::new(typed_early(&field_id("sender", seat)).unwrap_or(sender)),
+        draft: RwSignal::new(typed_early(&field_id("say", seat)).unwrap_or_default()),
         send_error: RwSignal::new(api::submitted_form_error(&[Publish::PATH]).map(|error| error.detail)),
         #[cfg(feature = "hydrate")]
         is_sending: StoredValue::new(false),

@@ -4,15 +4,10 @@ use leptos::{html, prelude::*, server_fn::ServerFn};
 
 use wiber_protocol::conversation::{people_of, side_of};
 
-use super::{Context, MessengerContext};
+use super::{Context, field_id};
 use crate::{api::Publish, prefix::prefixed, ui::early_input::EARLY};
 #[cfg(feature = "hydrate")]
 use leptos_router::hooks::{use_location, use_navigate};
-
-/// Returns the id of the field `sender`, or of the message box `say`.
-pub(super) fn field_id(name: &str, seat: Option<MessengerContext>) -> String {
-    seat.map_or_else(|| name.to_owned(), |seat| format!("{name}-{}", seat.number))
-}
 
 /// The form that sends a message.
 pub(super) fn message_form(context: Context) -> AnyView {

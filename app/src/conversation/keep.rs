@@ -3,7 +3,7 @@
 
 use leptos::prelude::*;
 
-use super::{Context, delivery::UnconfirmedMessage, forms::field_id, state::Transcript};
+use super::{Context, delivery::UnconfirmedMessage, field_id, state::Transcript};
 use crate::ui::{controls::focus, early_input::take_typed_ahead};
 
 /// The prefix of the key in the session storage. The rest of the key is the conversation's id and, in the messenger, the

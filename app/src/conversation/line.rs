@@ -12,7 +12,7 @@ use super::{
     Context,
     delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
     links,
-    list::Marks,
+    marks::Marks,
     state::Line,
 };
 use crate::{

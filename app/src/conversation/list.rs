@@ -2,20 +2,15 @@
 //! the top.
 
 use leptos::{html, prelude::*, task::spawn_local};
-use wiber_api::{
-    service::{HistoryPage, MessageView},
-    words::percent_encode,
-};
-use wiber_protocol::conversation::split_sender;
+use wiber_api::{service::HistoryPage, words::percent_encode};
 
 use super::{
     Context, line,
+    marks::Marks,
     state::{Line, Transcript},
 };
 use crate::{
-    reactive::memo,
     rest,
-    timeline::numbering::Numbering,
     ui::{
         controls::{button, note, text},
         stale::pausable_memo,
@@ -24,62 +19,6 @@ use crate::{
 
 /// The list counts as scrolled to its top or bottom if it is within this many pixels of that end.
 const END_TOLERANCE_PX: i32 = 48;
-
-/// A messenger's Lamport times count on from a round number after each pause of this many ticks.
-const PAUSE_TICKS: u64 = 1_000;
-
-/// What a messenger shows of a message, and depends on the other messages.
-#[derive(Clone, Copy)]
-pub(super) struct Marks {
-    pub numbering: Memo<Numbering>,
-    /// The offset of the first message that was unread when the conversation was opened.
-    pub first_unread: Memo<Option<u64>>,
-}
-
-impl Marks {
-    fn new(Context { transcript, seat, .. }: Context) -> Self {
-        let numbering = memo(move || {
-            let times = seat.map(|_| {
-                transcript
-                    .read()
-                    .stored()
-                    .map(|view| view.logical_time)
-                    .collect::<Vec<_>>()
-            });
-            Numbering::with_jumps_from(PAUSE_TICKS, times.unwrap_or_default())
-        });
-        let first_unread = memo(move || {
-            let (read, person) = (seat?.unread_after.get()?, seat?.person.read_value());
-            let transcript = transcript.read();
-            let mut later = transcript
-                .stored()
-                .filter(|view| view.offset > read && !view.quiet);
-            let is_own = |view: &MessageView| {
-                split_sender(&view.text, &view.topic, view.sender.as_deref()).0 == Some(&person)
-            };
-            Some(later.find(|view| !is_own(view))?.offset)
-        });
-        if let Some(seat) = seat {
-            let has_users = memo(move || {
-                transcript
-                    .read()
-                    .stored()
-                    .any(|view| is_id_of_user(&view.message_id))
-            });
-            Effect::new(move |_| has_users.get().then(|| seat.has_users.set(true)));
-        }
-        Self {
-            numbering,
-            first_unread,
-        }
-    }
-}
-
-/// The users' port stores an id behind 24 hexadecimal digits for its user, and a colon.
-fn is_id_of_user(id: &str) -> bool {
-    (id.split_once(':'))
-        .is_some_and(|(user, _)| user.len() == 24 && user.bytes().all(|byte| byte.is_ascii_hexdigit()))
-}
 
 pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView {
     let transcript = context.transcript;

@@ -58,11 +58,8 @@ pub(super) fn all_rooms(side: PersonParams, after: &str) -> AnyView {
             });
             markup!("<bdi class=name>{name}</bdi> <i class=last>{}</i>", participant_count(count); name)
         });
-        let (rel, html) = (
-            derived(move || link_rel(&href.read())),
-            markup_signal(move || content.get()),
-        );
-        view! { <li><a href=href rel=rel aria-current=current data-noscroll inner_html=html></a></li> }
+        let rel = derived(move || link_rel(&href.read()));
+        view! { <li><a href=href rel=rel aria-current=current data-noscroll inner_html=markup_signal(move || content.get())></a></li> }
             .into_any()
     };
     let next = memo(move || page.read(|page| page.next_after.clone()));

@@ -43,9 +43,9 @@ enum Action {
         #[command(flatten)]
         who: People,
         /// Their rights, with commas: sub, pub, hst and prs; or none
-        #[arg(long, value_name = "RIGHTS", default_value = "sub,pub,hst,prs", value_parser = |text: &str| text.parse::<RightSet>().map_err(topic::error_text))]
+        #[arg(long, value_name = "RIGHTS", default_value = "sub,pub,hst,prs", value_parser = str::parse::<RightSet>)]
         allow: RightSet,
-        #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining", default_value = "since_joining", value_parser = |text: &str| text.parse::<History>().map_err(topic::error_text))]
+        #[arg(long, value_name = "WHICH", help = "Which messages they may read: all or since_joining", default_value = "since_joining", value_parser = str::parse::<History>)]
         history: History,
     },
     /// Remove participants. They get no later message

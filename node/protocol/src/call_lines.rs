@@ -103,8 +103,12 @@ impl<'a> Words<'a> {
                 let (person, [allow, history]) = (self.person()?, self.options(["--allow", "--history"])?);
                 let usual = Grant::default();
                 let grant = Grant {
-                    allow: allow.map_or(Ok(usual.allow), str::parse)?,
-                    history: history.map_or(Ok(usual.history), str::parse)?,
+                    allow: allow
+                        .map_or(Ok(usual.allow), str::parse)
+                        .map_err(LineError::Usage)?,
+                    history: history
+                        .map_or(Ok(usual.history), str::parse)
+                        .map_err(LineError::Usage)?,
                 };
                 Call::Join { room, person, grant }
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{codec::Compact, rooms::Grant, wire};
+use crate::{codec::Compact, grant::Grant, wire};
 
 /// The log format in which participants are rows of the state.
 pub const PARTICIPANTS_FORMAT: u32 = 7;

@@ -18,6 +18,7 @@ pub mod denial;
 pub mod entry;
 pub mod error_kinds;
 pub mod event;
+mod grant;
 pub mod group_events;
 pub mod group_op;
 pub mod group_report;

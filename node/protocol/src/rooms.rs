@@ -1,16 +1,13 @@
 //! Rooms: topics with a list of participants. In a room only that list decides what a person may do.
 
 mod counts;
-mod rights;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{
-    counts::{Participation, RoomSummary, Tally},
-    rights::{Access, Grant, History, Right, RightSet},
-};
+pub use self::counts::{Participation, RoomSummary, Tally};
+pub use crate::grant::{Access, Grant, History, Right, RightSet};
 use crate::{
     codec::Compact,
     jobs::RESULTS_PREFIX,

@@ -36,6 +36,7 @@ fn only_participants_and_unblocked_people_can_write() {
         ("dm send max ada hi", 1, "is blocked"),
         ("rooms send other ada hi", 1, "is no room"),
         ("rooms show other", 1, "is no room"),
+        ("rooms read other", 1, "is no room"),
         ("rooms delete-message r 9", 1, "at this offset"),
         ("rooms add dm:a:b a", 2, "a room's name"),
         ("rooms add r ada --allow write", 2, "sub, pub, hst and prs"),
@@ -94,7 +95,7 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
         other.stdout_of(&["import", file.to_str().unwrap()]),
         "imported 1 of 1 records\n"
     );
-    assert!(other.ok("rooms read r").ends_with(" bob: kept\n"));
+    assert!(other.ok("history r").ends_with(" bob: kept\n"));
     cluster.ok("clean --timeout 1m");
     assert_eq!(files_with(&cluster, "SECRET"), "");
 }

@@ -6,9 +6,9 @@ use std::{borrow::Cow, fmt::Write as _};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    grant::RightSet,
     line::{Consistency, LineError, decode_header},
     record::MAX_TOPIC_BYTES,
-    rooms::RightSet,
     topic_op::CONVERSATION_PREFIX,
 };
 
@@ -173,7 +173,7 @@ pub struct Conversation {
     pub participants: Option<u64>,
     /// The person's rights in a room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::rooms::Right>>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<crate::grant::Right>>"))]
     pub allow: Option<RightSet>,
     /// Whether the person blocks the other person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::rights::{Access, Grant, History, Right};
 use crate::{
     codec::Compact,
     conversation::{Conversation, LastMessage},
+    grant::{Access, Grant, History, Right},
     wire,
 };
 

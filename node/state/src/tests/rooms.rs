@@ -161,12 +161,8 @@ impl Model {
     fn check(&self, state: &State) {
         assert_eq!(state.check(), Ok(()));
         let topic = state.topics.get(ROOM).unwrap();
-        assert!(
-            topic
-                .records_from(0)
-                .map(|(offset, _)| offset)
-                .eq(self.stored.keys().copied())
-        );
+        let stored: Vec<_> = topic.records_from(0).map(|(offset, _)| offset).collect();
+        assert_eq!(stored, Vec::from_iter(self.stored.keys().copied()));
         assert_eq!(state.topics.totals().tracked_records, 0);
         let last = self
             .stored
@@ -195,15 +191,22 @@ impl Model {
 
 /// Runs `steps`, and compares the state with the one that its index segments add up to.
 fn run(steps: &[(u8, usize, u64)]) {
-    let (mut state, mut model, mut deltas) = (state_in_format(7), Model::default(), Vec::new());
+    let (mut state, mut model) = (state_in_format(7), Model::default());
     state.limits.segment_entries = 7;
     for step in [(0, 0, 0)].iter().chain(steps) {
         model.step(&mut state, *step);
+        while !state.sweeps.is_empty() {
+            let index = state.next_index();
+            apply(&mut state, index, Vec::new());
+        }
         model.check(&state);
         if state.index.growing.is_empty() {
-            deltas.push(state.index.unsaved_segments().last().unwrap().delta.clone());
             let saved = Snapshot {
-                deltas: deltas.clone(),
+                deltas: state
+                    .index
+                    .unsaved_segments()
+                    .map(|segment| segment.delta.clone())
+                    .collect(),
                 ..state.snapshot()
             };
             let saved = Snapshot::decode(&saved.encode().unwrap()).unwrap();

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{codec::Compact, line::LineError, wire};
+use crate::{codec::Compact, wire};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
@@ -70,14 +70,13 @@ impl From<RightSet> for Vec<Right> {
 }
 
 impl FromStr for RightSet {
-    type Err = LineError;
+    type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Self, LineError> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let names = text.split(',').filter(|_| text != "none");
         let rights = names.map(|name| Right::ALL.into_iter().find(|right| right.name() == name));
-        (rights.collect::<Option<Vec<_>>>().map(Self::from)).ok_or(LineError::Usage(
-            "the rights are sub, pub, hst and prs with commas between them, or none",
-        ))
+        (rights.collect::<Option<Vec<_>>>().map(Self::from))
+            .ok_or("the rights are sub, pub, hst and prs with commas between them, or none")
     }
 }
 
@@ -113,13 +112,13 @@ impl History {
 }
 
 impl FromStr for History {
-    type Err = LineError;
+    type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Self, LineError> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = [Self::SinceJoining, Self::All]
             .into_iter()
             .find(|history| history.name() == text);
-        found.ok_or(LineError::Usage("the history is all or since_joining"))
+        found.ok_or("the history is all or since_joining")
     }
 }
 
