@@ -79,7 +79,7 @@ fn seat(side: PersonParams) -> AnyView {
     let is_open = memo(move || side.topic().is_some());
     view! {
         <section class="seat" id=side.key("seat") aria-label=["First person", "Second person"][side.number]>
-            <div class="set" class:is-open=is_open>{content}</div>
+            <div class="set" tabindex="-1" class:is-open=is_open>{content}</div>
         </section>
     }
     .into_any()

@@ -143,7 +143,6 @@ test('nothing typed is cut, and a message has its direction, its links and the u
     await ada.messages.first().click();
     await page.keyboard.type('my answer\n');
     await expect(ada.messages.last()).toContainText('refused');
-    page.once('dialog', (dialog) => dialog.accept());
     await page.reload();
     await dashboard.expectLive();
     await ada.box.fill('a draft');
@@ -160,6 +159,8 @@ test('nothing typed is cut, and a message has its direction, its links and the u
     await expect(ada.rows.first()).toContainText('2 unread');
     await receipt.click();
     await expect(ada.rows.first()).not.toContainText('unread');
+    await write('eve', 'ada', 'Good.');
+    await expect(receipt).toBeVisible();
   });
 });
 

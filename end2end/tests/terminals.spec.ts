@@ -65,3 +65,21 @@ test('a terminal continues after its log file is rotated', async ({ cluster, das
   await expect(dashboard.terminal('n3')).toContainText('after the rotation');
   await expect(dashboard.terminal('n3').getByText('before the rotation')).toHaveCount(1);
 });
+
+test('under ./dev run, a quiet node prints each commit without its text, and a busy one a summary', async ({ cluster, dashboard }) => {
+  await cluster.stopGateway('SIGTERM');
+  cluster.environment.WIBER_FAULTS_KEY = 'the key of ./dev run';
+  await cluster.startGateway();
+  await cluster.startNodes();
+  await dashboard.open('/terminals');
+  // The first message can share a summary with the entries that found the cluster.
+  await expect(async () => {
+    await cluster.publish('lobby', 'a secret');
+    for (const id of cluster.ids) await expect(dashboard.terminal(id)).toContainText(/entry \d+ of term \d+: a message in lobby/, { timeout: 3_000 });
+  }).toPass();
+  await expect(async () => {
+    for (let n = 0; n < 50; n++) await cluster.publish('lobby', 'a secret');
+    await expect(dashboard.terminal('n1')).toContainText(/committed \d{2,} entries/, { timeout: 3_000 });
+  }).toPass();
+  await expect(dashboard.terminal('n1')).not.toContainText('secret');
+});

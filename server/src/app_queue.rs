@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_client::{Client, calls::CallError};
-use wiber_protocol::{calls::Declined, rooms::check_room};
+use wiber_protocol::{calls::Declined, denial, rooms::check_room};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AppQueueOptions {
@@ -20,29 +20,40 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
         .map_err(|_| "this is no topic's name, or is a pattern, a conversation or one of Wiber's own topics")
 }
 
-/// Turns true when the queue is known to have its position. Until then, a message might get no job. Also turns true if
-/// the cluster's log format has no positions, because users must be served during an upgrade.
-pub(crate) type AppQueueBegun = watch::Receiver<bool>;
+/// Until the queue has begun, a message might get no job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AppQueueState {
+    Starting,
+    /// The gateway's login lacks a right.
+    Denied,
+    /// The queue has its position, or the log format has no positions yet: users must be served during an upgrade.
+    Begun,
+}
+
+pub(crate) type AppQueueBegun = watch::Receiver<AppQueueState>;
 
 /// How long the gateway waits for the position before it reports its nodes as started, and before it serves a cluster that
 /// may be running already.
 pub(crate) const POSITION_AFTER_START: Duration = Duration::from_secs(5);
 pub(crate) const POSITION_BEFORE_SERVING: Duration = Duration::from_secs(2);
 
-/// Returns whether the queue has [begun](AppQueueBegun) within `patience`.
+/// Returns whether the queue has [begun](AppQueueState::Begun) within `patience`.
 pub(crate) async fn await_position(begun: &AppQueueBegun, patience: Duration) -> bool {
-    timeout(patience, begun.clone().wait_for(|begun| *begun))
-        .await
-        .is_ok()
+    timeout(
+        patience,
+        begun.clone().wait_for(|state| *state == AppQueueState::Begun),
+    )
+    .await
+    .is_ok()
 }
 
 impl AppQueueOptions {
     /// Adds jobs until the gateway closes.
     pub(crate) fn start(self, client: Client, closing: &CancellationToken) -> AppQueueBegun {
-        let (begun, watching) = watch::channel(self.app_queue.is_none());
         let Some(queue) = self.app_queue else {
-            return watching;
+            return watch::channel(AppQueueState::Begun).1;
         };
+        let (state, watching) = watch::channel(AppQueueState::Starting);
         tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
             let mut reported = None;
             let tell = |result| {
@@ -58,12 +69,16 @@ impl AppQueueOptions {
                     }
                     None => tracing::info!("messages get their jobs in the queue {queue} again"),
                 }
-                if matches!(
-                    failure,
-                    None | Some(CallError::OldNodes | CallError::Declined(Declined::NeedsFormat))
-                ) {
-                    begun.send_if_modified(|begun| !std::mem::replace(begun, true));
-                }
+                let now = match &failure {
+                    None | Some(CallError::OldNodes | CallError::Declined(Declined::NeedsFormat)) => {
+                        AppQueueState::Begun
+                    }
+                    Some(CallError::Rejected(line)) if denial::is_any(line) => AppQueueState::Denied,
+                    Some(_) => AppQueueState::Starting,
+                };
+                state.send_if_modified(|state| {
+                    *state != AppQueueState::Begun && std::mem::replace(state, now) != now
+                });
                 reported = failure;
             };
             wiber_feeds::announce_messages(&client, &queue, tell).await;

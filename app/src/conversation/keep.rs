@@ -43,14 +43,19 @@ fn persist_draft(Context { draft, seat, .. }: Context, key: String) {
     });
 }
 
-/// If any outbox holds a message, makes the browser ask for confirmation before the user leaves the page. The outboxes
+/// If any outbox holds a pending message, makes the browser ask for confirmation before the user leaves the page. The outboxes
 /// are in session storage, so closing the tab would lose their messages.
 fn warn_before_closing() {
     static LISTENING: std::sync::Once = std::sync::Once::new();
     LISTENING.call_once(|| {
         window_event_listener_untyped("beforeunload", |event| {
             let mut keys = (0..).map_while(|at| storage()?.key(at).ok()?);
-            if keys.any(|key| key.starts_with(STORAGE_KEY_PREFIX)) {
+            let is_pending = |key: &str| {
+                load_unconfirmed(key)
+                    .iter()
+                    .any(|message| message.refusal.is_none())
+            };
+            if keys.any(|key| key.starts_with(STORAGE_KEY_PREFIX) && is_pending(&key)) {
                 event.prevent_default();
             }
         });

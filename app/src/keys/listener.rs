@@ -100,26 +100,31 @@ fn is_typing(event: &KeyboardEvent) -> bool {
 /// In an open conversation of the Messages page, every character belongs to the message. Returns `None` for another key.
 fn type_into_messenger(event: &KeyboardEvent) -> Option<()> {
     let (key, target) = (event.key(), event.target()?.dyn_into::<HtmlElement>().ok()?);
-    let seat = match target.closest(".seat > .is-open").ok()? {
-        None if matches!(target.tag_name().as_str(), "BODY" | "MAIN") => {
-            document().query_selector(".seat > .is-open").ok()??
+    let set = match target.closest(".seat > .is-open").ok()? {
+        // Of two open conversations, neither is meant more than the other.
+        None if matches!(target.tag_name().as_str(), "BODY" | "MAIN")
+            && find(".seat > .is-open", 1).is_none() =>
+        {
+            find(".seat > .is-open", 0)?.into()
         }
-        seat => seat?,
+        set => set?,
     };
-    let typed = seat.get_attribute(TYPED_AHEAD);
+    let conversation = set.query_selector(".conversation").ok()??;
+    let typed = conversation.get_attribute(TYPED_AHEAD);
     // Until a text has begun, the space bar presses buttons and scrolls.
     if key.chars().count() != 1 || key == " " && typed.is_none() {
         return None;
     }
     if typed.is_none()
-        && let Some(field) = seat.query_selector(PUBLISH_BOX).ok()?
+        && let Some(field) = conversation.query_selector(PUBLISH_BOX).ok()?
     {
         // The browser puts the character into the field that has the focus after this event.
         return field.dyn_into::<HtmlElement>().ok()?.focus().ok();
     }
-    seat.query_selector(".loading, .say").ok()??;
+    conversation.query_selector(".loading, .say").ok()??;
     event.prevent_default();
-    seat.set_attribute(TYPED_AHEAD, &(typed.unwrap_or_default() + &key))
+    conversation
+        .set_attribute(TYPED_AHEAD, &(typed.unwrap_or_default() + &key))
         .ok()
 }
 

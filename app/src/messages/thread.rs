@@ -96,7 +96,7 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         )
     });
     let convo = memo(move || topic.clone());
-    let (is_listed, is_asked) = (memo(move || page.read().is_some()), RwSignal::new(false));
+    let (is_listed, asked_up_to) = (memo(move || page.read().is_some()), RwSignal::new(0));
     Effect::new(move |_| {
         let listed = listed.read_untracked();
         if is_listed.get() && listed.unread > 0 {
@@ -104,7 +104,7 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         }
     });
     // The other person would take an operator's look for the person's own.
-    let only_looks = memo(move || seat.has_users.get() && !is_asked.get());
+    let only_looks = memo(move || seat.has_users.get() && seat.seen.get() > asked_up_to.get());
     let may_mark = memo(move || is_listed.get() && !only_looks.get() && !seat.is_outsider.get());
     let failure = mark_seen(seat, convo, memo(move || listed.read().read), may_mark);
     let ask = text(move || {
@@ -118,7 +118,9 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
         )
     });
     let notes = vec![
-        button("word receipt", ask, move || is_asked.set(true)),
+        button("word receipt", ask, move || {
+            asked_up_to.set(seat.seen.get_untracked())
+        }),
         note("outside small", outside),
         participants.into_any(),
         note("alarm small", failure.into()),

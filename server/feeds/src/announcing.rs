@@ -36,6 +36,7 @@ pub async fn announce_messages(
                 Err(WorkError::Unknown(reason) | WorkError::Unavailable(reason)) => {
                     result = Err(CallError::Unavailable(reason));
                 }
+                Err(WorkError::Rejected(line)) => result = Err(CallError::Rejected(line)),
                 Err(error) => result = Err(CallError::Rejected(format!("cannot declare the queue: {error}"))),
             }
         }

@@ -37,6 +37,7 @@ fn only_participants_and_unblocked_people_can_write() {
         ("rooms send other ada hi", 1, "is no room"),
         ("rooms show other", 1, "is no room"),
         ("rooms read other", 1, "is no room"),
+        ("pub r hi --header wiber-deleted=1", 1, "only a deletion"),
         ("rooms delete-message r 9", 1, "at this offset"),
         ("rooms add dm:a:b a", 2, "a room's name"),
         ("rooms add r ada --allow write", 2, "sub, pub, hst and prs"),

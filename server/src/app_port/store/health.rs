@@ -12,7 +12,7 @@ use wiber_protocol::{
 };
 
 use super::Store;
-use crate::{app_figures::Health, app_port::limits::Limits};
+use crate::{app_figures::Health, app_port::limits::Limits, app_queue::AppQueueState};
 
 /// The port counts as full for this long after it has refused a socket.
 const REFUSED_SOCKET_MEMORY: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ impl Store {
             Err(CallError::OldNodes) => Err(OLD_NODES),
             Err(_) => Err(NO_MAJORITY),
             Ok(_) if self.free_capacity().is_none() => Err(NO_STATUS),
-            Ok(_) if !*self.app_queue.borrow() => Err(NO_APP_QUEUE),
+            Ok(_) if *self.app_queue.borrow() != AppQueueState::Begun => Err(NO_APP_QUEUE),
             Ok(_) if self.has_most_sockets() => Err(NO_SOCKET),
             Ok(_) => Ok(()),
         }
@@ -92,10 +92,13 @@ impl Store {
 
     fn health(&self, limits: &Limits, now: Instant) -> Health {
         let (room, of_news) = (self.free_capacity(), self.people.outage());
-        let is_denied =
-            of_news == Some(UserOutage::Rights) || room.is_none() && self.cluster.denial_reason().is_some();
+        let app_queue = *self.app_queue.borrow();
+        let is_denied = app_queue == AppQueueState::Denied
+            || of_news == Some(UserOutage::Rights)
+            || room.is_none() && self.cluster.denial_reason().is_some();
         let mut failures = self.failures.lock();
-        failures.unavailable_since = (!is_denied && (room.is_none() || of_news.is_some()))
+        failures.unavailable_since = (!is_denied
+            && (room.is_none() || of_news.is_some() || app_queue != AppQueueState::Begun))
             .then(|| failures.unavailable_since.unwrap_or(now));
         let is_within = |at: Option<Instant>, span| at.is_some_and(|at| now < at + span);
         let causes = [
