@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Outcome, Rig, User, caps};
+use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Outcome, Rig, User, caps, token};
 
 const ROOM: &str = "order.42";
 
@@ -317,4 +317,16 @@ fn each_message_gets_one_job_and_a_full_queue_refuses_none() {
     rig.logged("the queue is full");
     rig.backend_request("PATCH", "/api/topics/chat", r#"{"max_records": 100}"#);
     assert_eq!(jobs(3)[1..], [job(ROOM, 1, None), job(ROOM, 4, Some("ada"))]);
+}
+
+#[test]
+fn a_gateway_that_cannot_set_up_its_queue_admits_nobody_and_says_so() {
+    let mut rig = Rig::new(&[]);
+    add(&rig, "ada", &json!({}));
+    assert!(rig.home.end_gateway(rustix::process::Signal::TERM).success());
+    let rig = Rig::from_home(rig.home, 4_096, &["--app-queue", ROOM]);
+    rig.logged("the topic is a room");
+    rig.await_outage(wiber_protocol::gateway::UserOutage::Unavailable, true);
+    let connected = rig.unauthenticated_socket().connect(&token("ada", &json!({})));
+    assert!(connected.is_err(), "{connected:?}");
 }
