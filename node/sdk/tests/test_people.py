@@ -209,7 +209,9 @@ def test_a_list_has_conversations_and_rooms_with_their_markers(chat: wiber.Chat)
     first = chat.conversations("bob", limit=1)
     second = chat.conversations("bob", after=first.next_after)
     [room], [direct] = first.items, second.items
-    assert room == wiber.Conversation("team", True, None, 1, ["sub", "pub", "hst", "prs"], False, 1, 1, None, 0, room.last)
+    assert room == wiber.Conversation(
+        "team", True, None, 1, ["sub", "pub", "hst", "prs"], False, 1, 1, None, 0, room.last
+    )
     assert direct == wiber.Conversation(topic, False, "ada", None, None, False, 4, 1, 2, 1, direct.last)
     assert direct.last and (direct.last.offset, direct.last.sender, direct.last.text) == (3, "bob", "late")
     assert abs(direct.last.time - datetime.now(timezone.utc)) < timedelta(seconds=PATIENCE)

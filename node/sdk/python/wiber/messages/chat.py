@@ -71,7 +71,9 @@ class Chat:
             quiet: The message is never unread, and never the last line of a list. Use it for reactions and edits.
         """
         sent_id = new_id() if id is None else word(id, "an id")
-        head = line("SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=_flag(quiet, "quiet"))
+        head = line(
+            "SEND", one_topic(topic), _person(sender), sent_id, seen=_optional(seen), quiet=_flag(quiet, "quiet")
+        )
         try:
             answer = await self._change(b"%b %b\n" % (head[:-1], _json_of(topic, data)))
         except OutcomeUnknown as error:

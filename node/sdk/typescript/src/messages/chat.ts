@@ -79,7 +79,10 @@ export class Chat {
     const { id: givenId, seen, quiet = false, ...others } = anObject(options);
     refuseOthers(others, "a send");
     const id = givenId === undefined ? newId() : word(givenId, "an id");
-    const head = line(["SEND", oneTopic(topic), named(sender), id], { seen: optional(seen), quiet: flag(quiet, "quiet") });
+    const head = line(["SEND", oneTopic(topic), named(sender), id], {
+      seen: optional(seen),
+      quiet: flag(quiet, "quiet"),
+    });
     const answer = await this.#change(`${head.slice(0, -1)} ${jsonOf(topic, data)}\n`).catch((error) => {
       throw error instanceof OutcomeUnknown ? Object.assign(error, { ids: [id] }) : error;
     });
