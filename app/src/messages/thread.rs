@@ -119,7 +119,7 @@ fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
     });
     let notes = vec![
         button("word receipt", ask, move || {
-            asked_up_to.set(seat.seen.get_untracked())
+            asked_up_to.set(seat.seen.get_untracked());
         }),
         note("outside small", outside),
         participants.into_any(),
