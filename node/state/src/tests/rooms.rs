@@ -162,7 +162,7 @@ impl Model {
         assert_eq!(state.check(), Ok(()));
         let topic = state.topics.get(ROOM).unwrap();
         let stored: Vec<_> = topic.records_from(0).map(|(offset, _)| offset).collect();
-        assert_eq!(stored, Vec::from_iter(self.stored.keys().copied()));
+        assert_eq!(stored, self.stored.keys().copied().collect::<Vec<_>>());
         assert_eq!(state.topics.totals().tracked_records, 0);
         let last = self
             .stored
