@@ -59,10 +59,14 @@ fn missing_cause(all: &[TraceEvent], effect: &TraceEvent) -> Option<&'static str
                 "a leader, and the end of its candidacy",
             )
         }
-        EventKind::Commit if effect.log_index > Some(0) => (
-            nodes_with(&|event| reaches(EventKind::Flush, event)) >= MAJORITY,
-            "the flushes of a majority",
-        ),
+        EventKind::Commit if effect.log_index > Some(0) => {
+            // A killed leader takes its last events with it, and the flush behind a follower's commit can be among them.
+            let needed = if has_said("leads") { MAJORITY } else { MAJORITY - 1 };
+            (
+                nodes_with(&|event| reaches(EventKind::Flush, event)) >= needed,
+                "the flushes of a majority",
+            )
+        }
         EventKind::Apply if effect.log_index > Some(0) => {
             (own().any(|event| reaches(EventKind::Commit, event)), "its commit")
         }
