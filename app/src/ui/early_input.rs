@@ -4,7 +4,7 @@
 #[cfg(feature = "hydrate")]
 use {leptos::prelude::document, wasm_bindgen::JsValue};
 
-/// The value of a field's attribute `data-early`. Only the server sets it.
+/// The value of the attribute `data-early`, which marks a field that the server has rendered.
 pub(crate) const EARLY: Option<&str> = if cfg!(feature = "ssr") { Some("") } else { None };
 /// The attribute in which an element collects the keys for the message box that it is about to get.
 #[cfg(feature = "hydrate")]

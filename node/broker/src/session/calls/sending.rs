@@ -194,7 +194,7 @@ impl Calls {
         }
     }
 
-    /// A person who was muted, removed or blocked after sending must not be told that a stored message was refused.
+    /// Checks the message of a person who may not write. Recognises a repeat of a stored message, and denies any other.
     async fn recognise_or_deny(
         &self,
         replica: &Replica,
@@ -223,7 +223,7 @@ impl Calls {
         }
     }
 
-    /// With `asks_window`, a first copy that the dedup window knows is left to `apply`.
+    /// Searches the log for the message's first copy. With `asks_window`, skips that if the dedup window has the id.
     async fn search(
         &self,
         replica: &Replica,
