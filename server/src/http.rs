@@ -65,11 +65,12 @@ use axum::{
     middleware::{from_fn, from_fn_with_state},
 };
 
+pub use self::site::EmbeddedFile;
 pub(crate) use self::{
     access::{Access, Authenticated},
     page::options as leptos_options,
     serve::{listen, serve},
-    site::page_files,
+    site::{embed, page_files},
 };
 use crate::{
     connections::Connections,

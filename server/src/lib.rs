@@ -72,4 +72,5 @@ mod ws;
 
 #[doc(hidden)]
 pub use cluster::Observer;
+pub use http::EmbeddedFile;
 pub use program::main;

@@ -21,7 +21,8 @@ use wiber_telemetry::log::LogFormat;
 const STARTUP_ERROR: u8 = 2;
 
 /// Runs the program, which was built from `commit`.
-pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
+pub fn main(commit: &'static str, page: &'static [crate::http::EmbeddedFile]) -> anyhow::Result<ExitCode> {
+    crate::http::embed(page);
     let command = GatewayOptions::command().version(wiber_protocol::version_line(commit));
     // `./dev package` uses this hidden option to generate the man pages.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {

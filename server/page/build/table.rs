@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use brotli::enc::BrotliEncoderParams;
 use flate2::{Compression, write::GzEncoder};
 
-/// The table of the page's files. Each row is an `EmbeddedFile` of `src/lib.rs`.
+/// The table of the page's files. Each row is an `EmbeddedFile` of the gateway.
 pub(crate) struct Table {
     out_dir: PathBuf,
     rows: Vec<String>,

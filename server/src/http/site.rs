@@ -17,6 +17,9 @@ use axum::{
 use tower_http::services::ServeDir;
 use wiber_app::PageFiles;
 
+pub use self::embedded::EmbeddedFile;
+pub(crate) use self::embedded::embed;
+
 /// The `Cache-Control` of a file whose name contains a hash of its content.
 const CACHE_FOREVER: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
 /// The `Cache-Control` of a file that can change under the same name. The browser must ask before each use whether the

@@ -12,7 +12,7 @@ use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{home::TestGateway, socket::Socket, tools};
 
-const MONITORING_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/monitoring");
+const MONITORING_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/monitoring");
 const ALERTS: &str = include_str!("../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../config/monitoring/grafana.json");
 

@@ -12,15 +12,39 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use flate2::read::GzDecoder;
-use wiber_page::{EmbeddedFile, FILES};
+
+/// A file of the web page.
+pub struct EmbeddedFile {
+    /// The URL path, such as `/favicon.svg`.
+    pub path: &'static str,
+    pub content_type: &'static str,
+    /// A hash of the content.
+    pub hash: &'static str,
+    /// The uncompressed content. `None` if the file has compressed forms. Few clients need uncompressed files, and
+    /// embedding them would add 4 MB to the program.
+    pub plain: Option<&'static [u8]>,
+    /// The compressed forms with their `Content-Encoding`, the preferred one first.
+    pub compressed: &'static [(&'static str, &'static [u8])],
+}
+
+static FILES: OnceLock<&[EmbeddedFile]> = OnceLock::new();
+
+/// Sets the files to serve. Only the first call counts.
+pub(crate) fn embed(files: &'static [EmbeddedFile]) {
+    FILES.get_or_init(|| files);
+}
+
+fn files() -> &'static [EmbeddedFile] {
+    FILES.get().copied().unwrap_or_default()
+}
 
 pub(super) fn paths() -> impl Iterator<Item = &'static str> {
-    FILES.iter().map(|file| file.path)
+    files().iter().map(|file| file.path)
 }
 
 /// Answers a request for an embedded file. Passes any other request on.
 pub(super) async fn serve(request: Request, next: Next) -> Response {
-    match FILES.iter().find(|file| file.path == request.uri().path()) {
+    match files().iter().find(|file| file.path == request.uri().path()) {
         Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
             file_response(file, request.headers())
         }
@@ -55,7 +79,8 @@ fn file_response(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
 /// Returns the uncompressed content of a file. The file is decompressed only once, when the first client that accepts
 /// no compression requests it.
 fn uncompressed_content(file: &EmbeddedFile) -> &'static [u8] {
-    static UNPACKED: LazyLock<Vec<OnceLock<Vec<u8>>>> = LazyLock::new(|| vec![OnceLock::new(); FILES.len()]);
+    static UNPACKED: LazyLock<Vec<OnceLock<Vec<u8>>>> =
+        LazyLock::new(|| vec![OnceLock::new(); files().len()]);
     let unpack = || {
         let packed = file.compressed.iter().find(|(encoding, _)| *encoding == "gzip");
         let mut content = Vec::new();
@@ -65,7 +90,7 @@ fn uncompressed_content(file: &EmbeddedFile) -> &'static [u8] {
         content
     };
     file.plain.unwrap_or_else(|| {
-        let at = FILES.iter().position(|other| other.path == file.path);
+        let at = files().iter().position(|other| other.path == file.path);
         UNPACKED[at.expect("the file is embedded")].get_or_init(unpack)
     })
 }

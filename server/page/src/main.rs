@@ -5,5 +5,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> impl std::process::Termination {
-    wiber_gateway::main(wiber_commit::commit!())
+    wiber_gateway::main(wiber_commit::commit!(), wiber_page::FILES)
 }
