@@ -27,7 +27,7 @@ bench_suite() {
   # Build the suite separately from `wiber`. A joint build would change Tokio's features and recompile all programs.
   step suite "Building the measuring suite" cargo build --release $locked -p wiber-suite
   [ -z "${WIBER_BENCH_DIR:-}" ] || WIBER_BENCH_DIR=$(from_caller "$WIBER_BENCH_DIR")
-  exec target/release/wiber-bench-suite "$@"
+  exec "$builds"/release/wiber-bench-suite "$@"
 }
 
 bench_chat() {
@@ -43,7 +43,7 @@ bench_chat() {
 
 bench_live() {
   [ "$(uname -s)" = Linux ] || die "This benchmark reads /proc, so it needs Linux."
-  has_python_3_11 || die "This benchmark installs nats-server with pip, so it needs Python 3.11 with venv."
+  need_python
   build_release
   need_npm
   need_nats_server

@@ -1,7 +1,9 @@
 # shellcheck shell=bash
 # Builds the programs, the packages and the manual.
 
-programs=$root/target/debug
+# `need_rust` moves these two to the developer's own target folder.
+builds=$root/target
+programs=$builds/debug
 # The folder of the three programs that the black-box tests run.
 binaries=${WIBER_BINARIES:-$programs}
 export WIBER_BINARIES=$binaries
@@ -11,7 +13,7 @@ export WIBER_BINARIES=$binaries
 build_programs() {
   need_rust
   export WIBER_BUILD_PAGE=1
-  step binaries "Building the node, the gateway with its page, and the wiber command (9 to 15 minutes the first time on two cores)" \
+  step binaries "Building the node, the gateway with its page, and the wiber command (the README says how long the first time takes)" \
     cargo_programs
 }
 
@@ -20,8 +22,8 @@ cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-
 # Builds the programs as `cargo install` does, for measurements.
 build_release() {
   need_rust
-  step release "Building the three programs for speed (14 to 27 minutes the first time on two cores)" cargo build --release $locked -p wiber
-  [ "$binaries" != "$programs" ] || binaries=$root/target/release
+  step release "Building the three programs for speed" cargo build --release $locked -p wiber
+  [ "$binaries" != "$programs" ] || binaries=$builds/release
   WIBER_BINARIES=$binaries
 }
 
@@ -30,38 +32,32 @@ build_typescript() { (cd node/sdk && node_modules/.bin/tsc --project typescript 
 package() {
   need_rust
   find_old_glibc
-  if has npm; then need_npm node/sdk; fi
-  if has_python_3_11; then need_package_tools; fi
+  need_npm node/sdk
+  need_package_tools
   # Compile for macOS 11.0, the version that the wheel declares. By default, C code would be compiled for the newest
   # macOS.
   [ "$(uname -s)" != Darwin ] || export MACOSX_DEPLOYMENT_TARGET=11.0
-  step shipped "Building the three programs with all optimisations (19 to 30 minutes the first time on two cores)" \
+  step shipped "Building the three programs with all optimisations" \
     env WIBER_GLIBC="$glibc" cargo build $locked --profile shipped -p wiber
-  WIBER_BINARIES=target/shipped step package "Making the packages" make_packages
+  WIBER_BINARIES=$builds/shipped step package "Making the packages" make_packages
   try_packages
 }
 
 make_packages() {
   rm -rf node/sdk/typescript/dist
-  if has npm; then node/sdk/node_modules/.bin/tsc --project node/sdk/typescript || return; fi
-  node/package/build
+  node/sdk/node_modules/.bin/tsc --project node/sdk/typescript && node/package/build
 }
 
 # try_packages [FURTHER-TESTS]
 try_packages() {
-  if [ "${CI:-}" = true ] || has_python_3_11; then
-    need_package_tools
-    step try-packages "Installing the packages and running their programs" env WIBER_GLIBC="$glibc" \
-      "$package_tools/bin/python" -m pytest --quiet -rs -p no:cacheprovider -o tmp_path_retention_policy=failed end2end/installed "$@"
-  else
-    say "The packages were not tried: that needs Python 3.11 with venv"
-  fi
+  need_package_tools
+  step try-packages "Installing the packages and running their programs" env WIBER_GLIBC="$glibc" \
+    "$package_tools/bin/python" -m pytest --quiet -rs -p no:cacheprovider -o tmp_path_retention_policy=failed end2end/installed "$@"
 }
 
 docs() {
-  has_python_3_11 || die "The site needs Python 3.11 with venv."
-  [ "$binaries" != "$programs" ] || build_programs
   need_site_tools
+  [ "$binaries" != "$programs" ] || build_programs
   make_site
 }
 
@@ -72,9 +68,9 @@ make_site() {
 
 pictures() {
   begin
-  build_programs
   need_npm
   need_chromium
+  build_programs
   step pictures "Taking the pictures" playwright_project pictures
   finish
 }

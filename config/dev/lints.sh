@@ -11,20 +11,17 @@ test_lints() {
   need_rust
   need_component rustfmt fmt
   need_component clippy clippy
-  need_wasm_target
   # Run these beside the other lints, which use only one processor.
   ahead clippy clippy
   # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
-  ahead wasm_clippy clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
+  ahead wasm_clippy for_wasm clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
   check_without_compiling
-  if can_use_python "the lints of Python and of the libraries"; then
-    need_library_tools
-    need_nats_server
-    step typescript "Building the TypeScript library" build_typescript
-    step libraries-lint "Lints and types of the Python and TypeScript libraries" check_libraries
-    step python-lint "Lints and types of the other tests in Python" \
-      check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
-  fi
+  need_library_tools
+  need_nats_server
+  step typescript "Building the TypeScript library" build_typescript
+  step libraries-lint "Lints and types of the Python and TypeScript libraries" check_libraries
+  step python-lint "Lints and types of the other tests in Python" \
+    check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
   await wasm_clippy "Lints, wasm"
   await clippy "Lints, native (their progress is in target/dev/clippy.log)"
 }
@@ -42,12 +39,12 @@ check_without_compiling() {
   step client-deps "Dependencies of the client library" check_client_dependencies
   if has micromamba; then
     need_conda actionlint "$tools/actionlint-$actionlint_version" "actionlint=$actionlint_version"
-    step workflow "The release workflow" "$tools/actionlint-$actionlint_version/bin/actionlint" .github/workflows/release.yml
+    step workflow "The workflows" "$tools/actionlint-$actionlint_version/bin/actionlint" .github/workflows/*.yml
     need_conda shellcheck "$tools/shellcheck-$shellcheck_version" "shellcheck=$shellcheck_version"
     step scripts "The scripts of ./dev" "$tools/shellcheck-$shellcheck_version/bin/shellcheck" \
       --severity warning --exclude SC2048 --external-sources --check-sourced dev .ci/run .cargo/compile
   else
-    say "Skipping the lints of the release workflow and of the scripts: they need micromamba"
+    say "Skipping the lints of the workflows and of the scripts: they need micromamba"
   fi
   if find_cargo_deny; then
     step deny "Licences, sources and banned crates" cargo deny $locked check bans licenses sources

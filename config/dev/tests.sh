@@ -33,8 +33,11 @@ run_tests() {
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
   done
   begin
-  # Check for Node.js now, so that a missing installation is reported before the long build.
+  # Provide the tools now, so that a missing one is reported before the long build.
+  need_rust
+  need_python
   [[ $parts == node || $parts == gateway ]] || need_npm
+  [[ ! " $parts " =~ \ (main|more|page|slow-browser|site|packages)\  ]] || need_chromium
   need_test_programs
   build_programs
   for part in $parts; do "test_${part//-/_}"; done
@@ -90,7 +93,7 @@ test_slow_browser() {
 
 test_wasm() {
   RUSTC_WORKSPACE_WRAPPER="" step wasm "Wasm tests" \
-    cargo test $locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml --test wasm
+    for_wasm cargo test $locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml --test wasm
 }
 
 test_packages() {
@@ -103,7 +106,6 @@ test_packages() {
 }
 
 test_slow_libraries() {
-  can_use_python "the tests of the libraries" || return 0
   need_packages
   need_django
   need_library_tools
@@ -112,7 +114,6 @@ test_slow_libraries() {
 }
 
 test_site() {
-  can_use_python "the manual's site" || return 0
   need_library_tools
   need_site_tools
   step site-tests "Lints, types and tests of the site's generator" check_site
@@ -126,24 +127,22 @@ test_live() {
 }
 
 test_nats() {
-  can_use_python "the comparison with nats-server" || return 0
   need_nats_server
   step nats "Comparing 100 sequences of calls with nats-server" compare_with_nats --seeds 0..100
 }
 
 test_backups() {
-  can_use_python "backups and moves" || return 0
   need_nats_server
   step backups "Backups, moves from nats-server and large messages" backups_and_moves
 }
 
 test_machines() {
-  if [ "${CI:-}" = true ] || { has_python_3_11 && unshare --net --mount true 2>/dev/null && has ip; }; then
+  if [ "${CI:-}" = true ] || { unshare --net --mount true 2>/dev/null && has ip; }; then
     need_packages
     need_nats_server
     step machines "Operating machines in network namespaces" "$nats_tools/python" -B end2end/machines target/package/container/root
   else
-    say "Skipping the tests with several machines: they need Linux, root, ip and Python 3.11"
+    say "Skipping the tests with several machines: they need Linux, root and ip"
   fi
 }
 
@@ -179,23 +178,15 @@ test_libraries() {
 }
 
 main_python_tests() {
-  can_use_python "the tests of the Python library" || return 0
   need_library_tools
   step python "Testing the Python library" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
 }
 
 more_libraries() {
-  can_use_python "the tests of the libraries under faults" || return 0
   need_library_tools
   step driver "Building the Rust library's driver" cargo build $locked --example scenario-driver
   step libraries "Testing workers, and all three libraries under faults" \
     python_tests node/sdk/tests "$(printf -- '--ignore=node/sdk/tests/%s ' $main_python $slow_python)"
-}
-
-# can_use_python WHAT: if Python is missing, prints that WHAT is skipped and fails. Always succeeds in CI, so that CI
-# skips nothing.
-can_use_python() {
-  [ "${CI:-}" = true ] || has_python_3_11 || { say "Skipping $1: Python 3.11 with venv is missing"; return 1; }
 }
 
 # Links the test build's programs as `./dev package` does, and packages them. Later calls do nothing.
@@ -259,8 +250,8 @@ python_tests() {
 playwright_project() { (cd end2end && playwright test "--project=$1" "${@:2}"); }
 
 browser_tests() {
-  if has_python_3_11; then need_nats_server; fi
-  WIBER_PYTHON_TOOLS=${nats_tools:-} playwright_project browser "$@"
+  need_nats_server
+  WIBER_PYTHON_TOOLS=$nats_tools playwright_project browser "$@"
 }
 
 compare_with_nats() { PYTHONPATH=node/sdk/tests python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
@@ -284,10 +275,10 @@ test_installed() {
 
 e2e() {
   begin
-  build_programs
   need_npm
   need_chromium "$@"
   need_test_programs
+  build_programs
   step browser "Browser tests" browser_tests "$@"
   finish
 }

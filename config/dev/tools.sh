@@ -9,7 +9,7 @@ nats_py_version=2.17.0
 nats_server_version=2.15.1
 oldest_python=3.10
 newest_python=3.15
-oldest_node=20 newest_node=26
+newest_node=26
 oldest_glibc=2.28
 libgcc_version=16.2.0
 patchelf_version=0.19.2
@@ -21,21 +21,10 @@ minio_version=2025.01.20.14.49.07
 # The wasm-bindgen tool must have exactly the same version as the wasm-bindgen crate, because the tool and the glue code
 # in the wasm file share a private format.
 wasm_bindgen_version=$(sed -n 's/^wasm-bindgen = "=\(.*\)"$/\1/p' Cargo.toml)
-tools=${XDG_CACHE_HOME:-$HOME/.cache}/wiber/tools
 glibc=""
-
-need_rust() {
-  has cargo || die "Rust is missing. Install it with rustup (https://rustup.rs), then run this again."
-  has cc || has gcc || has clang || die "A C compiler is missing. Debian: apt-get install gcc. macOS: xcode-select --install."
-}
 
 need_component() {
   cargo "$2" --version >/dev/null 2>&1 || step "rustup-$1" "Adding $1 to the Rust toolchain" rustup component add "$1"
-}
-
-need_wasm_target() {
-  [ -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ] ||
-    step wasm-target "Adding the wasm target to the Rust toolchain" rustup target add wasm32-unknown-unknown
 }
 
 # need_tool NAME VERSION ARCHIVE-URL: provides exactly VERSION of the tool NAME. Tries PATH, the tools folder, a
@@ -177,7 +166,7 @@ find_old_glibc() {
 
 # need_npm [FOLDERS]
 need_npm() {
-  has npm || die "Node is missing. Install Node 20 or later (https://nodejs.org, or your system's packages), then run this again."
+  need_node
   local folder kept
   for folder in ${*:-end2end end2end/clients node/sdk node/sdk/examples/chat}; do
     kept=$folder/node_modules/.installed-lock.json
@@ -213,14 +202,8 @@ need_chromium() {
 
 # Unpacks Chromium's headless shell and the libraries that this machine lacks, without needing root.
 unpack_chromium() {
-  local home=$1 package libraries
-  local apt=(apt-get -qq -o "Dir::State::Lists=$home/apt/lists" -o "Dir::Cache=$home/apt" -o Debug::NoLocking=1 -o "APT::Sandbox::User=$(id -un)")
-  mkdir -p "$home"/apt/{lists,archives}/partial
-  "${apt[@]}" update &&
-    "${apt[@]}" install --yes --download-only --reinstall --no-install-recommends chromium-{headless-shell,common} fonts-dejavu-core || return
-  for package in "$home"/apt/archives/*.deb; do dpkg --extract "$package" "$home" || return; done
-  rm -rf "${home:?}/apt"
-  libraries=lib/$(uname -m)-linux-gnu
+  local home=$1 libraries=$debian_libraries
+  unpack_debs "$home" chromium-{headless-shell,common} fonts-dejavu-core || return
   echo '<fontconfig><dir prefix="relative">usr/share/fonts</dir><cachedir prefix="xdg">fontconfig</cachedir></fontconfig>' >"$home/fonts.conf"
   cat >"$home/chromium" <<LAUNCHER
 #!/bin/sh
@@ -238,8 +221,6 @@ playwright_chromium() {
   echo "or point WIBER_CHROMIUM at a Chromium or Chrome that is there already."
   return 1
 }
-
-is_debian() { grep -qs '^ID=debian' /etc/os-release && has apt-get; }
 
 can_apt() { is_debian && { [ "$(id -u)" = 0 ] || sudo -n true 2>/dev/null; }; }
 
@@ -261,20 +242,16 @@ need_test_programs() {
       has "${pair%:*}" || missing="$missing ${pair#*:}"
     done
     [ -n "$(compgen -G '/usr/lib/postgresql/*/bin/initdb')" ] || missing="$missing postgresql"
-    has_python_venv || missing="$missing python3-venv"
     [ -z "$missing" ] || step programs "Installing with apt-get:$missing" apt_install $missing
   fi
 }
 
-has_python_venv() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; }
-
-has_python_3_11() { has_python_venv && python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; }
-
-has_python_3_12() { has_python_venv && python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; }
+has_python_3_12() { has_python && python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; }
 
 # need_venv NAME PIP-ARGS: sets `venv` to a Python environment that has these packages installed. Each set of package
 # versions gets its own folder.
 need_venv() {
+  need_python
   venv=$tools/$1-$(if [ "$2" = -r ]; then cat "$3"; else echo "$@"; fi | cksum | cut -d' ' -f1)
   [ -e "$venv/installed" ] || step "install-$1" "Installing Python packages with pip: $1" install_venv "${@:2}"
 }
@@ -293,7 +270,6 @@ need_site_tools() {
 }
 
 need_schemathesis() {
-  has_python_venv || return 0
   need_venv schemathesis "schemathesis==$schemathesis_version" hypothesis==6.177.3 "nats-py==$nats_py_version" "cronsim==$cronsim_version" tzdata
   export PATH="$venv/bin:$PATH"
 }

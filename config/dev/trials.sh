@@ -7,7 +7,7 @@ releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c"
 # Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {
   begin
-  has_python_3_11 || die "The trials need Python 3.11 with venv."
+  need_python
   build_release
   need_nats_server
   step nats "Comparing 300 sequences of calls with nats-server" compare_with_nats --seeds 0..300
@@ -223,7 +223,7 @@ upgrade_chat() {
 
 # pair_libraries COMMIT NODE
 pair_libraries() {
-  has_python_3_11 || die "Pairing the libraries needs Python 3.11 with venv."
+  need_python
   need_npm
   need_library_tools
   step typescript "Building the TypeScript library" build_typescript

@@ -1,0 +1,166 @@
+# shellcheck shell=bash
+# Provides what every command needs: Rust, a C compiler, Node and Python. A command checks these before it builds.
+
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/wiber/tools
+oldest_node=20
+node_version=22.20.0 npm_version=10.9.3
+python_version=3.12.7 python_release=20241016
+debian_libraries=lib/$(uname -m)-linux-gnu
+has_rust=""
+
+need_rust() {
+  [ -z "$has_rust" ] || return 0
+  has cc || has gcc || has clang || die "A C compiler is missing. Install it with this command, then run this again: $(compiler_command)"
+  # On a Mac, `cc` exists without the developer tools, and only offers to install them.
+  [ "$(uname -s)" != Darwin ] || xcode-select -p >/dev/null 2>&1 || die "A C compiler is missing. Run: xcode-select --install"
+  has cargo || PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
+  has cargo || offer_rust
+  local wanted found
+  wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+  found=$(rustc --version | cut -d' ' -f2) || die "Rust has no toolchain. Run: rustup default stable"
+  [ "$(echo "$found" | cut -d. -f2)" -ge "${wanted#*.}" ] || die "Wiber needs Rust $wanted or later, and this is $found. Run: rustup update stable"
+  [ -z "${CARGO_BUILD_TARGET:-}" ] || die "./dev builds only for this machine. Run it without CARGO_BUILD_TARGET."
+  need_wasm_target
+  adopt_rustflags
+  adopt_target_folder
+  fit_jobs_to_memory
+  has_rust=1
+}
+
+compiler_command() {
+  if [ "$(uname -s)" = Darwin ]; then echo "xcode-select --install"
+  elif has apt-get; then echo "sudo apt-get install build-essential"
+  elif has dnf; then echo "sudo dnf install gcc"
+  elif has pacman; then echo "sudo pacman -S base-devel"
+  elif has zypper; then echo "sudo zypper install gcc"
+  elif has apk; then echo "sudo apk add build-base"
+  else echo "the package gcc or clang of your system"
+  fi
+}
+
+offer_rust() {
+  local answer=""
+  if [ -t 0 ] && has curl; then read -r -p "Rust is missing. Install it with rustup (https://rustup.rs), in your home folder? [y/N] " answer; fi
+  [[ $answer == [yY]* ]] || die "Rust is missing. Install it with rustup (https://rustup.rs), then run this again."
+  curl --proto '=https' --tlsv1.2 -fsS https://sh.rustup.rs | sh -s -- -y || die "rustup could not be installed. See https://rustup.rs."
+}
+
+need_wasm_target() {
+  [ ! -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ] || return 0
+  has rustup || die "The page needs Rust's target wasm32-unknown-unknown, and this Rust was not installed by rustup (https://rustup.rs)."
+  step wasm-target "Adding the wasm target to the Rust toolchain" rustup target add wasm32-unknown-unknown
+}
+
+# Either variable replaces the flags of .cargo/config.toml, so they are added again.
+adopt_rustflags() {
+  local unit=$'\x1f'
+  if [ -n "${CARGO_ENCODED_RUSTFLAGS+set}" ]; then
+    CARGO_ENCODED_RUSTFLAGS="${CARGO_ENCODED_RUSTFLAGS:+$CARGO_ENCODED_RUSTFLAGS$unit}--cfg=erase_components$unit--cfg=tokio_unstable"
+  elif [ -n "${RUSTFLAGS+set}" ]; then
+    RUSTFLAGS="$RUSTFLAGS --cfg=erase_components --cfg=tokio_unstable"
+  fi
+}
+
+# Runs a command that compiles for wasm. The developer's own flags are meant for this machine's processor and linker.
+for_wasm() { (unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS && CARGO_TARGET_DIR=$builds/page "$@"); }
+
+# Builds where the developer's cargo does. Links in target/ keep the paths of the README valid.
+adopt_target_folder() {
+  local folder
+  [ -z "${CARGO_TARGET_DIR:-}" ] || CARGO_TARGET_DIR=$(from_caller "$CARGO_TARGET_DIR")
+  builds=$(cargo metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
+  [ -n "$builds" ] || die "cargo cannot read this workspace; its message is above."
+  [ "$binaries" != "$programs" ] || binaries=$builds/debug
+  programs=$builds/debug
+  export WIBER_BINARIES=$binaries WIBER_DRIVER=${WIBER_DRIVER:-$programs/examples/scenario-driver}
+  mkdir -p target "$builds"
+  for folder in debug release shipped; do
+    [ ! -L target/$folder ] || rm target/$folder
+    [ "$builds" -ef target ] || [ -e target/$folder ] || ln -s "$builds/$folder" target/$folder
+  done
+  if [ ! -d "$programs" ] && [ "$(df -Pk "$builds" | awk 'NR == 2 { print $4 }')" -lt 4000000 ]; then
+    die "A build needs 4 GB in $builds. Free some space, or set CARGO_TARGET_DIR to another disk."
+  fi
+}
+
+# One compiler needs up to 1.8 GB.
+fit_jobs_to_memory() {
+  local bytes limit jobs
+  [ -z "${CARGO_BUILD_JOBS:-}" ] || return 0
+  bytes=$(sysctl -n hw.memsize 2>/dev/null || echo $(($(getconf _PHYS_PAGES) * $(getconf PAGESIZE))))
+  limit=$(cat /sys/fs/cgroup/memory.max 2>/dev/null || true)
+  [[ ! $limit =~ ^[0-9]+$ ]] || [ "$limit" -ge "$bytes" ] || bytes=$limit
+  jobs=$((bytes < 4500000000 ? 1 : (bytes - 900000000) / 1800000000))
+  [ "$jobs" -lt "$(getconf _NPROCESSORS_ONLN)" ] || return 0
+  say "This machine has $((bytes / 1000000)) MB of memory, so cargo runs at most $jobs of its jobs at a time"
+  export CARGO_BUILD_JOBS=$jobs
+}
+
+has_node() { has npm && node -e "process.exit(parseInt(process.versions.node) < $oldest_node ? 1 : 0)" 2>/dev/null; }
+
+has_python() { python3 -c 'import ensurepip, ssl, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+
+# need_program NAME CHECK FETCH ADVICE: unless CHECK succeeds, puts a copy from the tools folder first on PATH.
+need_program() {
+  local home=$tools/$1
+  "$2" && return
+  export PATH="$home/bin:$PATH"
+  # For the libraries that were unpacked with Debian's Python.
+  [ "$1" != python ] || export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$home/usr/$debian_libraries:$home/$debian_libraries
+  hash -r
+  "$2" && return
+  # In a subshell, a failed step does not end the run.
+  (step "fetch-$1" "Fetching $1 into $tools, because this machine has none that is new enough" "$3" "$home") || true
+  hash -r
+  "$2" || die "$1 could not be fetched. $4, then run this again."
+}
+
+need_node() { need_program node has_node fetch_node "Install Node $oldest_node or later (https://nodejs.org)"; }
+
+need_python() { need_program python has_python fetch_python "Install Python 3.11 or later, with venv (https://www.python.org)"; }
+
+# unpack URL FOLDER: unpacks a .tar.gz without its top folder.
+unpack() { mkdir -p "$2" && curl -fsSL --connect-timeout 5 "$1" | tar -xz --strip-components 1 -C "$2"; }
+
+fetch_node() {
+  local system cpu registry=${npm_config_registry:-https://registry.npmjs.org} package
+  system=$(uname -s | tr '[:upper:]' '[:lower:]')
+  cpu=$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/')
+  rm -rf "$1"
+  unpack "https://nodejs.org/dist/v$node_version/node-v$node_version-$system-$cpu.tar.gz" "$1" && return
+  has micromamba && install_conda "$1" "nodejs=${node_version%%.*}" && return
+  # A company's network often reaches only the package registries.
+  package=node-$system-$cpu
+  unpack "${registry%/}/$package/-/$package-$node_version.tgz" "$1" &&
+    unpack "${registry%/}/npm/-/npm-$npm_version.tgz" "$1/lib/node_modules/npm" &&
+    for package in npm npx; do ln -s "../lib/node_modules/npm/bin/$package-cli.js" "$1/bin/$package"; done
+}
+
+fetch_python() {
+  local releases=https://github.com/astral-sh/python-build-standalone/releases/download
+  rm -rf "$1"
+  unpack "$releases/$python_release/cpython-$python_version+$python_release-$(prebuilt_triple gnu)-install_only.tar.gz" "$1" && return
+  has micromamba && install_conda "$1" "python=${python_version%.*}" pip && return
+  is_debian && unpack_python "$1"
+}
+
+# Debian's Python finds its modules beside itself, but looks for pip in a fixed place.
+unpack_python() {
+  local python
+  unpack_debs "$1" '^(lib)?python3\.[0-9]+(-minimal|-stdlib|-venv)?$' python3{,-minimal,-pip-whl,-setuptools-whl} || return
+  python=$(readlink "$1/usr/bin/python3")
+  mkdir -p "$1/bin" && ln -s "../usr/bin/$python" "$1/bin/python3" &&
+    sed -i --follow-symlinks "s#'/usr/share/python-wheels#'$1/usr/share/python-wheels#" "$1/usr/lib/$python"/_sysconfigdata__*.py
+}
+
+is_debian() { grep -qs '^ID=debian' /etc/os-release && has apt-get; }
+
+# unpack_debs FOLDER PACKAGES: unpacks Debian's packages, and their dependencies that this machine lacks, without root.
+unpack_debs() {
+  local home=$1 package
+  local apt=(apt-get -qq -o "Dir::State::Lists=$home/apt/lists" -o "Dir::Cache=$home/apt" -o Debug::NoLocking=1 -o "APT::Sandbox::User=$(id -un)")
+  mkdir -p "$home"/apt/{lists,archives}/partial
+  "${apt[@]}" update && "${apt[@]}" install --yes --download-only --reinstall --no-install-recommends "${@:2}" || return
+  for package in "$home"/apt/archives/*.deb; do dpkg --extract "$package" "$home" || return; done
+  rm -rf "${home:?}/apt"
+}
