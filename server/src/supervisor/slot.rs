@@ -148,7 +148,9 @@ mod tests {
 
     #[test]
     fn only_addresses_of_this_machine_are_local() {
-        assert!(is_this_machine("localhost") && is_this_machine("127.0.0.1") && is_this_machine("127.0.0.7"));
+        assert!(is_this_machine("localhost") && is_this_machine("127.0.0.1"));
+        // Only on Linux does all of 127.0.0.0/8 belong to the machine.
+        assert!(is_this_machine("127.0.0.7") || !cfg!(target_os = "linux"));
         // No machine has this address (TEST-NET-1, RFC 5737).
         assert!(!is_this_machine("192.0.2.1"));
     }

@@ -4,6 +4,11 @@ Each method that talks to the cluster has two forms: `enqueue` blocks, and `aenq
 `timedelta`.
 """
 
+import sys as _sys
+
+if _sys.version_info < (3, 10):  # noqa: UP036
+    raise ImportError(f"Wiber needs Python 3.10 or later, and {_sys.executable} is {_sys.version.split()[0]}.")
+
 from . import outbox, released
 from .forms.chat import ChatMessage, Conversation, Erased, LastMessage, Page, Participant, ParticipantPage, Room, Sent
 from .forms.errors import (

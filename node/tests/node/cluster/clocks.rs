@@ -76,11 +76,16 @@ fn the_measured_offsets_of_wrong_clocks_are_within_their_error_bounds() {
         let clock = clock_status(&cluster, at);
         for peer in clock["peers"].as_array().expect("peers") {
             let (offset, bound) = (number(&peer["offset_ms"]), number(&peer["error_bound_ms"]));
-            let truth = number(&peer["truth_ms"]);
-            assert!((offset - truth).abs() <= bound + 0.001, "{peer}");
-            assert!(truth.abs() > 39.0, "the clock was not set wrong: {peer}");
-            assert!(number(&peer["truth_checked"]) > 1.0, "{peer}");
-            assert_eq!(peer["truth_checked"], peer["truth_inside"], "{peer}");
+            assert!(offset.abs() > 39.0 - bound, "the clock was not set wrong: {peer}");
+            // Only Linux tells two nodes that they read the same clock.
+            if cfg!(target_os = "linux") {
+                assert!(
+                    (offset - number(&peer["truth_ms"])).abs() <= bound + 0.001,
+                    "{peer}"
+                );
+                assert!(number(&peer["truth_checked"]) > 1.0, "{peer}");
+                assert_eq!(peer["truth_checked"], peer["truth_inside"], "{peer}");
+            }
             assert_eq!(peer["state"], "good");
         }
         assert_eq!(clock["lamport_violations"], 0);

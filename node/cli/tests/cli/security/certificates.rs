@@ -56,8 +56,11 @@ fn a_node_names_what_is_wrong_with_its_certificate_and_the_command_repairs_it() 
     )
     .unwrap();
     refuses(&mut cluster, "has expired");
-    cluster.move_node_to_host(0, [127, 0, 0, 2].into());
-    refuses(&mut cluster, "not for the host 127.0.0.2");
+    // A Mac has only the loopback address 127.0.0.1.
+    if cfg!(target_os = "linux") {
+        cluster.move_node_to_host(0, [127, 0, 0, 2].into());
+        refuses(&mut cluster, "not for the host 127.0.0.2");
+    }
     cluster.start();
 }
 
