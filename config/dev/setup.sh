@@ -104,7 +104,7 @@ has_python() { python3 -c 'import ensurepip, ssl, sys; sys.exit(sys.version_info
 need_program() {
   local home=$tools/$1
   "$2" && return
-  export PATH="$home/bin:$PATH"
+  export PATH="$home/bin:$home/usr/bin:$PATH"
   # For the libraries that were unpacked with Debian's Python.
   [ "$1" != python ] || export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$home/usr/$debian_libraries:$home/$debian_libraries
   hash -r
@@ -120,7 +120,9 @@ need_node() { need_program node has_node fetch_node "Install Node $oldest_node o
 need_python() { need_program python has_python fetch_python "Install Python 3.11 or later, with venv (https://www.python.org)"; }
 
 # unpack URL FOLDER: unpacks a .tar.gz without its top folder.
-unpack() { mkdir -p "$2" && curl -fsSL --connect-timeout 5 "$1" | tar -xz --strip-components 1 -C "$2"; }
+unpack() {
+  mkdir -p "$2" && curl -fsSL --connect-timeout 5 --output "$2.tgz" "$1" && tar -xzf "$2.tgz" --strip-components 1 -C "$2" && rm "$2.tgz"
+}
 
 fetch_node() {
   local system cpu registry=${npm_config_registry:-https://registry.npmjs.org} package
@@ -141,7 +143,7 @@ fetch_python() {
   rm -rf "$1"
   unpack "$releases/$python_release/cpython-$python_version+$python_release-$(prebuilt_triple gnu)-install_only.tar.gz" "$1" && return
   has micromamba && install_conda "$1" "python=${python_version%.*}" pip && return
-  is_debian && unpack_python "$1"
+  is_debian && echo "Unpacking Debian's Python instead." && unpack_python "$1"
 }
 
 # Debian's Python finds its modules beside itself, but looks for pip in a fixed place.
@@ -149,8 +151,7 @@ unpack_python() {
   local python
   unpack_debs "$1" '^(lib)?python3\.[0-9]+(-minimal|-stdlib|-venv)?$' python3{,-minimal,-pip-whl,-setuptools-whl} || return
   python=$(readlink "$1/usr/bin/python3")
-  mkdir -p "$1/bin" && ln -s "../usr/bin/$python" "$1/bin/python3" &&
-    sed -i --follow-symlinks "s#'/usr/share/python-wheels#'$1/usr/share/python-wheels#" "$1/usr/lib/$python"/_sysconfigdata__*.py
+  sed -i --follow-symlinks "s#'/usr/share/python-wheels#'$1/usr/share/python-wheels#" "$1/usr/lib/$python"/_sysconfigdata__*.py
 }
 
 is_debian() { grep -qs '^ID=debian' /etc/os-release && has apt-get; }
