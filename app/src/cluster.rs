@@ -2,15 +2,16 @@
 
 pub mod badge;
 pub mod consequence;
+pub mod contents;
 pub mod controls;
 pub mod event_list;
 pub mod facts;
 pub mod figure;
 pub mod headline;
 pub mod icons;
+mod measures;
 pub mod members;
 pub mod overview;
-pub mod row;
-pub mod scales;
-
+mod row;
+pub mod stage;
 pub mod trouble;

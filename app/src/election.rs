@@ -1,24 +1,26 @@
 //! The page that replays one election slowly. The gateway works out the steps ([`story`]).
 
 mod fan;
-mod player;
-mod stage;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
 use wiber_api::{
-    election::{ElectionResult, ElectionStep, ElectionStory, ElectionTrace},
+    election::{ElectionResult, ElectionStory, ElectionTrace},
     node_state::{NodeState, node_names_in_state},
+    stage::election_steps,
     words::{duration_from_us, percent_encode},
 };
 
-use self::player::Player;
 use crate::{
     live::use_live,
     markup::markup_signal,
-    message::links::{self, link},
+    message::{
+        links::{self, link},
+        replay::Player,
+    },
     past::{election_link, is_in_recording},
+    prefix::prefixed,
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
     ui::{
@@ -79,13 +81,24 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
         } else {
             " No node is known to lead now: a leader needs a majority."
         };
-        story.with(|story| format!(
-            "The election of {} took {}. It plays at a hundredth of its speed, and each step stays long enough to be read.{now}",
-            live.time_of_day(story.result.at_us / 1_000),
-            duration_from_us(story.took_us),
-        ))
+        story.with(|story| {
+            format!(
+                "The election of {} took {}.{now}",
+                live.time_of_day(story.result.at_us / 1_000),
+                duration_from_us(story.took_us),
+            )
+        })
     });
-    let player = Player::new(story);
+    // The nodes' logs only name the entries. They are read once for each story, so that the steps stay as they are.
+    let has_logs = memo(move || live.commit_index().is_some());
+    let steps = memo(move || {
+        has_logs.track();
+        election_steps(&story.read(), &untrack(|| live.nodes()))
+    });
+    let player = Player::new(
+        steps,
+        memo(move || election_link(story.read().result.term).unwrap_or_default()),
+    );
     view! {
         <Title text=title_text(move || format!("{} · Wiber", headline.try_get().unwrap_or_default())) />
         <div class="retold one-election">
@@ -95,7 +108,7 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
                 <p class="gloss">{gloss}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
-            <div hidden=is_empty>{scene(story, player)}{steps_figure(story, player)}</div>
+            <div hidden=is_empty>{player.view(prefixed("/"), memo(|| None))}{steps_figure(story, player)}</div>
             {other_elections_list(elections)}
         </div>
     }
@@ -123,27 +136,23 @@ fn previous_next_links(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionR
     view! { <p class="actions">{link("word earlier", to(1))}{link("word later", to(-1))}{link("btn", timeline)}</p> }.into_any()
 }
 
-fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
-    let step = memo(move || {
-        let index = player.current.get();
-        story.with(|story| story.steps.get(index).cloned().unwrap_or_default())
+fn step_links(story: Memo<ElectionStory>, player: Player) -> AnyView {
+    let numbers = memo(move || {
+        (1..=story.read().steps.len())
+            .map(|number| number.to_string())
+            .collect()
     });
-    let text = move |of: fn(&ElectionStep) -> String| derived(move || step.with(of));
-    view! {
-        <section class="set replay-scene">
-            <div>
-                {player.controls()}
-                <div class="replay-words" aria-live="polite" aria-atomic="true">
-                    <p class="small q">{text(|step| format!("at {}", duration_from_us(step.at_us)))}</p>
-                    <h2>{text(|step| step.sentence.clone())}</h2>
-                    <p class="replay-why">{text(|step| step.explanation.clone())}</p>
-                    <p class="small q">"The technical name of this step: "<i>{text(|step| step.jargon.clone())}</i></p>
-                </div>
-            </div>
-            <div class="replay-stage" aria-hidden="true" inner_html=markup_signal(move || step.with(stage::draw))></div>
-        </section>
-    }
-    .into_any()
+    each_name(numbers, move |number| {
+        let index = number.parse().unwrap_or(1_usize) - 1;
+        let label = derived(move || Some(story.read().steps.get(index)?.label.clone()));
+        let current = derived(move || (player.current.get() == index).then_some("step"));
+        view! {
+            <a href=derived(move || player.href(index)) aria-current=current data-noscroll="">
+                <code>{number}</code>" "<span>{label}</span>
+            </a>
+        }
+        .into_any()
+    })
 }
 
 fn steps_figure(story: Memo<ElectionStory>, player: Player) -> AnyView {
@@ -171,7 +180,7 @@ fn steps_figure(story: Memo<ElectionStory>, player: Player) -> AnyView {
             </div>
             <div class="set replay-fan">
                 <div aria-hidden="true" inner_html=markup_signal(figure)></div>
-                <nav aria-label="Steps">{player.step_links()}</nav>
+                <nav aria-label="Steps">{step_links(story, player)}</nav>
             </div>
             <p class="way-key small q">{key}</p>
         </section>

@@ -1,10 +1,7 @@
 //! The fault studio: breaks nodes and links on purpose, predicts the effect, and shows what actually happens.
 
-mod arrows;
-mod diagram;
 mod forecast;
 mod lede;
-mod logs;
 mod model;
 mod panel;
 mod partition;
@@ -17,12 +14,14 @@ mod studio;
 #[cfg(test)]
 mod tests;
 
-use leptos::prelude::*;
+use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
+use leptos_router::hooks::use_navigate;
 
-use self::studio::Studio;
+use self::studio::{Selection, Studio, selection_href};
 use crate::{
-    cluster::event_list::EventList,
+    cluster::{event_list::EventList, facts::ClusterSignals, overview::titled_stage},
     invariants::{self, Invariants},
+    pages::no_scroll_options,
     prefix::prefixed,
     reactive::{derived, memo},
 };
@@ -35,12 +34,12 @@ pub fn FaultsPage() -> impl IntoView {
     view! {
         <div class="fault-studio">
             {lede::headline_section(studio, report)}
+            {selectable_stage(studio)}
             <div class="two">
                 <div>
                     {move || if is_allowed.get() { (fault_editor_section(studio), scenario_list::scenarios(studio)).into_any() } else { enable_faults_notice(studio) }}
                 </div>
                 <div>
-                    {logs::logs()}
                     <EventList />
                     <Invariants report />
                 </div>
@@ -50,16 +49,45 @@ pub fn FaultsPage() -> impl IntoView {
     .into_any()
 }
 
+/// The figure, in which a click selects a node or a link. Keyboard users select them by a row's name, and in the panel.
+fn selectable_stage(studio: Studio) -> AnyView {
+    let picked = memo(move || {
+        let Selection { node, to } = studio.selection.get();
+        [node.clone(), to.unwrap_or(node)]
+    });
+    let navigate = use_navigate();
+    let select = move |event: MouseEvent| {
+        let ids = studio.model.get_untracked().nodes;
+        let target = event_target::<Element>(&event)
+            .closest("[data-link]")
+            .ok()
+            .flatten();
+        let link = target
+            .and_then(|target| target.get_attribute("data-link"))
+            .unwrap_or_default();
+        let mut ends = link
+            .split(' ')
+            .filter_map(|place| ids.get(place.parse::<usize>().ok()?));
+        if let (Some(from), Some(to)) = (ends.next(), ends.next()) {
+            navigate(&selection_href(from, to), no_scroll_options());
+        }
+    };
+    let stage = titled_stage(ClusterSignals::from_live(studio.live), Some(picked), |id| {
+        selection_href(id, id)
+    });
+    view! { <section class="the-log" aria-labelledby="the-log" on:click=select>{stage}</section> }.into_any()
+}
+
 fn fault_editor_section(studio: Studio) -> AnyView {
     let body = view! {
         {partition::partition(studio)}
-        <div class="fault-stage">{diagram::diagram(studio)}{panel::panel(studio)}</div>
+        {panel::panel(studio)}
         {playback::playback(studio)}
     };
     section(
         "break",
         "Break something",
-        "Choose a node, or an arrow: all that one node sends to another.",
+        "Choose a node above, or the half of a link at the node that sends.",
         body.into_any(),
     )
 }

@@ -3,6 +3,7 @@
 mod figure;
 pub mod ink;
 pub(crate) mod links;
+pub(crate) mod replay;
 mod texts;
 
 use leptos::prelude::*;
@@ -10,10 +11,14 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
     message::{FollowedMessage, MessagePlace, MessageTrace, MessageWay},
+    stage::Replay,
     words::{as_float, error_bound, group_digits, percent_encode},
 };
 
-use self::links::{link, use_replace_query};
+use self::{
+    links::{link, use_replace_query},
+    replay::Player,
+};
 use crate::{
     live::use_live,
     markup::markup_signal,
@@ -97,6 +102,7 @@ pub fn MessagePage() -> impl IntoView {
                 <p class="gloss">{derived(move || words.get().1)}" "{link("", offer)}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
+            {slow_replay(query, loaded)}
             {latency_breakdown(way)}
             {facts(message)}
         </div>
@@ -116,11 +122,7 @@ fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo
         if let Some(FollowedMessage { place, .. }) = message.get()
             && query.with_untracked(String::is_empty)
         {
-            replace_query.run(format!(
-                "topic={}&offset={}",
-                percent_encode(&place.topic),
-                place.offset
-            ));
+            replace_query.run(place_query(&place));
         }
     });
     Effect::new(move |before: Option<()>| {
@@ -135,6 +137,32 @@ fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo
             loaded.reload();
         }
     });
+}
+
+fn place_query(place: &MessagePlace) -> String {
+    format!("topic={}&offset={}", percent_encode(&place.topic), place.offset)
+}
+
+fn slow_replay(query: Memo<String>, loaded: Loaded<MessageTrace>) -> AnyView {
+    let path = memo(move || {
+        let place = loaded.read(|trace| Some(trace.message.as_ref()?.place.clone()))?;
+        Some(format!("/api/trace/replay?{}", place_query(&place)))
+    });
+    let replay = load::<Replay>(Refresh::Never, move || path.get().unwrap_or_default());
+    let spans =
+        memo(move || loaded.read(|trace| trace.way.spans.iter().filter_map(|span| span.end_us).count()));
+    Effect::new(move |before: Option<usize>| {
+        let count = spans.get();
+        if before.is_some_and(|before| (1..count).contains(&before)) {
+            replay.reload();
+        }
+        count
+    });
+    let link = memo(move || prefixed(&format!("/timeline/message?{}", query.get())));
+    Player::new(memo(move || replay.read(|replay| replay.steps.clone())), link).view(
+        prefixed("/"),
+        memo(move || loaded.read(|trace| trace.message.clone()?.excerpt)),
+    )
 }
 
 fn previous_next_links(message: Memo<Option<FollowedMessage>>) -> AnyView {

@@ -5,6 +5,7 @@
 //! altogether.
 
 use leptos::prelude::*;
+use wiber_api::stage::Picture;
 
 use crate::{pages, prefix::prefixed};
 
@@ -17,8 +18,8 @@ pub struct RecordingContext {
     /// Whether the recorded nodes followed the rules of Raft. If they did not, the page must not claim Raft's
     /// guarantees.
     pub is_intact: bool,
-    /// Takes a node's name, and renders the extra content that a lesson shows in that node's row.
-    pub row_note: Option<Callback<String, AnyView>>,
+    /// Adds to a picture what the recording knows about its entries.
+    pub complete: Callback<Picture, Picture>,
 }
 
 pub fn use_recording() -> Option<RecordingContext> {

@@ -20,19 +20,19 @@ test('the recording of a failover, and its moving picture', async ({ cluster, da
   const publish = async (count: number) => {
     for (let n = 0; n < count; n++) {
       await cluster.publish('orders', 'an order');
-      await delay(250);
+      await delay(500);
     }
   };
   await dashboard.open();
-  await publish(16);
+  await publish(8);
   await expect(page.getByText('not synchronised')).toHaveCount(0);
   const from = Date.now();
-  await publish(5);
+  await publish(2);
   await expect(await request.post(`/api/nodes/${leader}/kill`)).toBeOK();
-  await publish(8);
+  await publish(3);
   await expect(await request.post(`/api/nodes/${leader}/start`)).toBeOK();
   await dashboard.expectStanding(leader, 'follower');
-  await publish(8);
+  await publish(3);
   const saved = await request.get(`/api/recording?from_ms=${from}`);
   await expect(saved).toBeOK();
   writeFileSync(RECORDING, await saved.body());
@@ -44,7 +44,7 @@ test('the recording of a failover, and its moving picture', async ({ cluster, da
   await expect.poll(() => player.frame()).toBeGreaterThan(0);
   const last = await player.frame();
   const y = Math.floor((await player.deck.boundingBox())!.y);
-  const row = (await page.locator('.node').last().boundingBox())!;
+  const row = (await page.locator('.stage').boundingBox())!;
   const clip = { x: 0, y, width: WIDTH, height: Math.ceil(row.y + row.height - y) };
   await player.slider.press('Home');
   await page.locator('.past').focus();

@@ -11,22 +11,16 @@ test.use({ deviceScaleFactor: 1.5 });
 test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboard }) => {
   const { page } = dashboard;
   const leader = await cluster.startNodes();
-  const publisher = new Publisher(cluster.url, 'orders');
+  await dashboard.openConversation(CONVO, 'ada');
+  await dashboard.send('Lunch?');
+  await cluster.publish(CONVO, 'grace: At noon.');
   // A failover, so that the pages have events to show.
   const api = (path: string) => fetch(`${cluster.url}/cluster/node/${leader}/${path}`, { method: 'POST' });
   await api('kill');
-  await dashboard.open();
   await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((id) => id !== leader) });
-  await api('restart');
-  await dashboard.expectStanding(leader, 'follower');
-
-  await dashboard.openConversation(CONVO, 'ada');
-  await dashboard.send('Did the last order arrive? I saw the leader go.');
-  await cluster.publish(CONVO, 'grace: It did, and once. The others took over.');
-  await dashboard.send('Then I shall kill the next one too.');
-  // Enough messages to fill the axis of the log figure.
-  await expect(async () => expect(publisher.acknowledged.length).toBeGreaterThan(120)).toPass();
-  await expect(page.getByText('not synchronised')).toHaveCount(0);
+  await cluster.publish('orders', 'an order');
+  await dashboard.send('On my way.');
+  await expect(page.locator('.marked.safe')).toHaveCount(2);
 
   const picture = async (name: string, colorScheme: 'light' | 'dark') => {
     await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
@@ -35,6 +29,10 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   };
   await page.evaluate(() => window.scrollTo(0, 0));
   for (const theme of ['dark', 'light'] as const) await picture('cluster', theme);
+  await api('restart');
+  await dashboard.expectStanding(leader, 'follower');
+  const publisher = new Publisher(cluster.url, 'orders');
+  await expect(async () => expect(publisher.acknowledged.length).toBeGreaterThan(120)).toPass();
   await dashboard.open('/timeline');
   await dashboard.pause();
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);

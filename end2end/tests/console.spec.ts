@@ -19,7 +19,6 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
   await leaderOf(cluster.ports.nodes);
   await dashboard.open();
   await expect(page.getByRole('button', { name: 'Start sample traffic', exact: true })).toBeVisible();
-  await expect(page.locator('.clock-axis').first()).toContainText('Lamport time');
   await expectGoodLooks(page, 'empty');
   execFileSync(WIBER, (await page.locator('.addresses code').innerText()).split(' ').slice(1));
   await expect(dashboard.message('hello')).toBeVisible();

@@ -13,7 +13,6 @@ const post = (url: string, body: unknown = {}) =>
   fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
 const admin = (cluster: Cluster, id: string) => `http://127.0.0.1:${cluster.port(id) + ADMIN}`;
 const report = (cluster: Cluster) => get(`${cluster.url}/api/faults`);
-const node = (page: Page, id: string) => page.getByRole('group', { name: 'Nodes' }).getByRole('link', { name: id });
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
 const soon = <T>(read: () => Promise<T>) => expect.poll(read, { intervals: [50] });
 
@@ -40,7 +39,7 @@ test.describe('with --allow-faults', () => {
       test.step(title, async () => {
         const before = await roles(cluster);
         await expect(dashboard.headline).toContainText(`${before.leader} leads term ${before.term}`);
-        await expect(page.locator('.fault-node.follower')).toHaveCount(2);
+        await expect(dashboard.standing('follower')).toHaveCount(2);
         await button(page, `run: ${title}`).click();
         await expect(page.getByRole('group', { name: 'Newest scenario' })).toContainText(title);
         await check(before);
@@ -54,7 +53,7 @@ test.describe('with --allow-faults', () => {
       for (const [title, state] of [['Freeze the leader', 'frozen'], ['Cut off the leader', 'deposed']] as const) {
         await play(title, async ({ leader, term, one, other }) => {
           await expect(dashboard.headline).toContainText(new RegExp(`(${one}|${other}) leads`));
-          await expect(node(page, leader)).toContainText(state);
+          await expect(dashboard.row(leader)).toContainText(state);
           await fastest();
           const { steps } = await newestElection(page.request, term);
           const drawn = steps.map(({ nodes }) => nodes.find(({ id }) => id === leader)?.role);
@@ -63,7 +62,7 @@ test.describe('with --allow-faults', () => {
         });
       }
       await play('Half a conversation', async ({ leader, term, one }) => {
-        await expect(node(page, one)).toContainText('hears no leader');
+        await expect(dashboard.row(one)).toContainText('hears no leader');
         await fastest();
         await expect(dashboard.headline).toContainText(`${leader} leads term ${term}`);
         // The network cut also blocks the leader's answers to time probes, so this node must come to suspect the
@@ -106,8 +105,8 @@ test.describe('with --allow-faults', () => {
     await cluster.startNodes();
     await dashboard.open('/faults');
     const { leader, one, other } = await roles(cluster);
-    await node(page, leader).press('Enter');
-    await page.getByRole('link', { name: `${leader} → ${one}` }).press('Enter');
+    await dashboard.row(leader).getByRole('link', { name: leader, exact: true }).press('Enter');
+    await page.getByRole('link', { name: `${leader} → ${one}`, exact: true }).press('Enter');
     const cut = page.getByRole('form', { name: 'cut' });
     await expect(cut).toContainText('Publishing goes on through');
     await button(page, 'cut').press('Enter');

@@ -63,7 +63,7 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   await open('Recovery');
   await page.getByRole('navigation', { name: 'The scene’s node' }).getByRole('link', { name: 'n4' }).press('Enter');
   await play('recovery', /^n4 found its log up to entry \d+ on its disk, and fetched \d+\sentries from n\d\.$/);
-  const found = await result(page).locator('.found li').last().innerText();
+  const found = (await result(page).innerText()).match(/up to entry (\d+)/)![1];
   expect(cluster.logs().find(({ name }) => name === 'n4')?.text).toContain(`opened the log: last entry ${found},`);
   await expect(result(page)).toContainText('5 messages n4 now has 8 of 8');
 

@@ -45,8 +45,8 @@ test('one screen shows cause and effect, and neither layout nor focus moves', { 
   await expect(dashboard.row(leader).locator(`a[href="/nodes/${leader}"]`)).toBeFocused();
 
   for (const open of ['hover', 'focus', 'click'] as const) {
-    await page.getByRole('button', { name: 'match', exact: true })[open]();
-    await expect(page.getByRole('tooltip')).toContainText('on a follower’s disk');
+    await page.getByRole('button', { name: 'committed', exact: true })[open]();
+    await expect(page.getByRole('tooltip')).toContainText('on the disks of a majority');
     await page.keyboard.press('Escape');
     await expect(page.getByRole('tooltip')).toHaveCount(0);
   }

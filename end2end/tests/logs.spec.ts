@@ -10,7 +10,7 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
   cluster.environment.WIBER_FAULTS_KEY = 'the key of ./dev run';
   await cluster.startGateway();
   const button = (name: string) => page.getByRole('button', { name, exact: true });
-  const log = (id: string) => page.getByRole('img', { name: `${id}: log start` });
+  const log = (id: string) => page.getByRole('group', { name: `${id}: log start` });
   const attention = async () => JSON.stringify((await (await request.get('/api/attention')).json()).items);
   let side: string[] = [];
   let old = '';
@@ -44,7 +44,8 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     }).toPass({ timeout: 40_000 });
     await expect(partition()).toHaveAttribute('aria-pressed', 'true');
     for (const part of [partition(), log('n1'), log('n5')]) await expect(part).toBeInViewport({ ratio: 1 });
-    await expect(page.locator('.term-ribbon .doomed')).toHaveCount(2);
+    await expect(page.locator('.node:has(.cells .doomed)')).toHaveCount(2);
+    await expect(page.locator('.severed')).toHaveCount(12);
     await expectGoodLooks(page, 'logs-partition');
   });
 
@@ -53,7 +54,7 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     const first = Number((await log(old).getAttribute('aria-label'))!.match(/doomed from entry (\d+)/)![1]);
     await expect(async () => {
       const last = Number((await dashboard.standing('leader').locator('.log').getAttribute('aria-label'))!.match(/last (\d+)/)![1]);
-      expect(await dashboard.row(old).innerText()).toMatch(new RegExp(`behind\\s+${last - first + 1}\\s`));
+      expect(await dashboard.row(old).innerText()).toMatch(new RegExp(`\\b${last - first + 1}\\sentr\\w+ behind`));
     }).toPass();
     await expectGoodLooks(page, 'logs-diverged');
     await dashboard.open(`/nodes/${old}`);
@@ -63,8 +64,8 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
   await test.step('the same key heals', async () => {
     await dashboard.open('/faults');
     await partition().press('Enter');
-    for (const id of side) await expect(log(id)).toContainText('replaced after');
-    await expect(page.locator('.term-ribbon .doomed')).toHaveCount(0);
+    for (const id of side) await expect(dashboard.row(id)).toContainText('replaced after');
+    await expect(page.locator('.cells .doomed')).toHaveCount(0);
     await expect(page.getByRole('log')).toContainText(`${old} has discarded`);
     await expect(partition()).toBeFocused();
     await expectGoodLooks(page, 'logs-replaced');

@@ -9,7 +9,7 @@ import { expect, test } from '../fixtures/test.ts';
 
 /**
  * Records a snapshot of the headline, the nodes' rows and the events whenever they change. A snapshot has their
- * texts, shapes and positions.
+ * texts and positions.
  */
 function watchViews(page: Page) {
   return page.evaluateHandle(() => {
@@ -17,9 +17,9 @@ function watchViews(page: Page) {
     const all = (selector: string) => [...document.querySelectorAll<HTMLElement>(selector)];
     const look = () => {
       const view = [
-        ...all('.cluster-page :is(h1, .gloss, .who, .figure-cell, .cell, .happened li)').map((part) => part.textContent.trim()),
-        ...all('.bars path').map((bars) => bars.getAttribute('d')),
-        ...all('.node .mark').map((mark) => mark.className + mark.style.getPropertyValue('--x')),
+        // Leave out what the cells hold: a recording has no texts.
+        ...all('.cluster-page :is(h1, .gloss, .who > :is(h3, p), .measures, .cells :is(code, li > span), .happened li)').map((part) => part.textContent.trim()),
+        ...all('.node .log').map((log) => log.ariaLabel),
       ];
       views.push(view.join('\n').replace(/ /g, ''));
     };
@@ -194,6 +194,7 @@ test('each lesson ends in harm only with its rule broken', async ({ dashboard, p
     await expect(step).toContainText(isBroken ? ': the harm' : ': no harm');
     await expect(page.locator('.told .harmed')).toHaveText(isBroken ? [run === 7 ? /^read from/ : /^publish order-2/] : []);
     if (run === 1) {
+      await expect(page.locator('.cells .doomed')).toHaveText([/order-2/]);
       await expectGoodLooks(page, 'lesson');
       const frame = await player.frame();
       await player.follow('Frame by frame');

@@ -27,7 +27,8 @@ test.describe('with false clocks allowed', () => {
     await dashboard.expectClock(id, 'outvoted');
     const outvoted = `^${id}’s clock is outvoted: (4\\.9|5\\.0)\\d\\d\\ss ahead of the two that agree`;
     await expect(dashboard.headline).toHaveText(new RegExp(outvoted));
-    await expect(dashboard.clock(id)).toContainText(/actual \+(4,999|5,000)\./);
+    // Only Linux tells two nodes that they read the same clock.
+    if (process.platform === 'linux') await expect(dashboard.clock(id)).toContainText(/actual \+(4,999|5,000)\./);
     for (const other of cluster.ids.filter((one) => one !== id)) {
       await dashboard.expectClock(other, 'agrees');
       await expect(dashboard.measurement(other, id)).toHaveAttribute('data-state', 'false');
@@ -43,12 +44,13 @@ test.describe('with false clocks allowed', () => {
     await dashboard.expectClock(id, 'agrees');
     await expect(dashboard.headline).toHaveText(ALL_AGREE);
 
-    // The Cluster page lists these events, and its clock cell links to the Time page.
+    // The Cluster page lists these events, and the node's measurements link to the Time page.
     await dashboard.open('/');
     const told_in_words = dashboard.page.getByRole('log', { name: 'Newest first' });
     await expect(told_in_words).toContainText(`${id}’s clock was made false on purpose`);
     await expect(told_in_words).toContainText(`${id}’s clock is outvoted`);
     await expect(told_in_words).toContainText(`${id}’s clock agrees again.`);
+    await dashboard.row(id).getByText('more', { exact: true }).click();
     await dashboard.row(id).locator('a[href="/time"]').click();
     await expect(dashboard.page).toHaveURL(/\/time$/);
   });
@@ -57,6 +59,7 @@ test.describe('with false clocks allowed', () => {
     cluster,
     dashboard,
   }) => {
+    test.skip(process.platform !== 'linux', 'only Linux tells two nodes that they read the same clock');
     await cluster.startNodes();
     await dashboard.open('/time');
     const strips = dashboard.page.locator('[data-pair]');

@@ -64,6 +64,21 @@ impl Recordings {
         }
     }
 
+    /// Calls `read` on the blocking pool with the frames of `period_ms`, if the recorder has any.
+    pub(crate) async fn read<T: Send + 'static>(
+        self,
+        period_ms: RangeInclusive<i64>,
+        read: impl FnOnce(SavedRecording) -> T + Send + 'static,
+    ) -> Result<Option<T>, JoinError> {
+        let turn = Arc::clone(&self.saving).lock_owned().await;
+        spawn_blocking(move || {
+            let _turn = turn;
+            let saved = self.recorder.lock().save(period_ms, RecordingMetadata::default());
+            saved.map(read)
+        })
+        .await
+    }
+
     /// Returns the recording file for `period_ms`, or `None` if the recorder has no frame from that period.
     pub(crate) async fn save(
         self,

@@ -5,6 +5,7 @@ mod archive;
 mod election;
 mod exchange;
 mod message;
+mod replay;
 mod roster;
 #[cfg(test)]
 mod script;
@@ -16,6 +17,7 @@ use wiber_protocol::event::TraceEvent;
 pub(crate) use self::{
     archive::{Archive, TracePage},
     message::TracedMessage,
+    replay::{RecordedNodes, Subject},
 };
 
 /// A copy of a part of the archive. It can be searched without holding the archive's lock.

@@ -40,7 +40,7 @@ pub fn named_badge(id: String, facts: ClusterSignals, form_name: &str) -> AnyVie
                 {move || state_icon(state.get())}
                 {role}
             </span>
-            {controls(id, node, facts, BUTTONS, form_name)}
+            {controls(id, node, facts, BUTTONS, form_name, None)}
         </div>
     }
     .into_any()

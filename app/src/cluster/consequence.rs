@@ -29,6 +29,24 @@ pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |_| NodeAction::Kill,
 ];
 
+/// The buttons in a row of the figure. The second one brings the node back, in whatever state it is.
+pub const ROW_BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
+    |_| NodeAction::Kill,
+    |node| match (node.frozen, node.is_up()) {
+        (true, _) => NodeAction::Resume,
+        (false, true) => NodeAction::Restart,
+        (false, false) => NodeAction::Start,
+    },
+    |_| NodeAction::Stop,
+    |node| {
+        if node.frozen || !node.is_up() {
+            NodeAction::Restart
+        } else {
+            NodeAction::Freeze
+        }
+    },
+];
+
 /// Returns whether `action` can be applied to `node`. A node that is down can only be started or restarted.
 pub fn is_possible(action: NodeAction, node: &NodeView) -> bool {
     node.is_up() || matches!(action, NodeAction::Start | NodeAction::Restart)

@@ -11,8 +11,8 @@ use wiber_api::{
 
 use super::{
     consequence::{
-        BUTTONS, button_label, consequence_of_start_all, consequence_of_stop_all, describe_consequence,
-        is_possible, progress_label,
+        BUTTONS, ROW_BUTTONS, button_label, consequence_of_start_all, consequence_of_stop_all,
+        describe_consequence, is_possible, progress_label,
     },
     facts::ClusterSignals,
     icons::action_icon,
@@ -32,16 +32,35 @@ const FORBIDDEN_TEXT: &str = "This needs the role operate.";
 
 #[component]
 pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: ClusterSignals) -> impl IntoView {
-    controls(id, node, facts, BUTTONS, "Control")
+    controls(id, node, facts, BUTTONS, "Control", None)
 }
 
-/// Renders a node's buttons. Each function in `buttons` chooses one button's action from the node's state.
+/// The controls in a row of the figure, with `measures` behind *more*. Without an `id`, there are no buttons.
+pub(super) fn row_controls(
+    id: Option<StoredValue<String>>,
+    node: Memo<NodeView>,
+    facts: ClusterSignals,
+    measures: AnyView,
+) -> AnyView {
+    match id {
+        Some(id) => controls(id, node, facts, ROW_BUTTONS, "Control", Some(measures)),
+        None => view! { <div class="controls">{folded(Vec::new(), measures)}</div> }.into_any(),
+    }
+}
+
+fn folded(buttons: Vec<AnyView>, measures: AnyView) -> AnyView {
+    view! { <details class="folded"><summary class="word">"more"</summary><div><p>{buttons}</p>{measures}</div></details> }.into_any()
+}
+
+/// Renders a node's buttons. Each function in `buttons` chooses one button's action from the node's state. With `more`,
+/// only the first two are in view.
 pub(super) fn controls(
     id: StoredValue<String>,
     node: Memo<NodeView>,
     facts: ClusterSignals,
     buttons: &[fn(&NodeView) -> NodeAction],
     name: &str,
+    more: Option<AnyView>,
 ) -> AnyView {
     let asked = StoredValue::new(NodeAction::Start);
     let act = call(move || node_action(id.get_value(), asked.get_value()));
@@ -85,10 +104,13 @@ pub(super) fn controls(
         }
         .into_any()
     };
+    let mut buttons: Vec<_> = buttons.iter().copied().map(button).collect();
+    let more = more.map(|more| folded(buttons.split_off(2), more));
     view! {
         <form class="controls" method="post" action=prefixed(ActOnNode::url()) aria-label=format!("{name} {}", id.get_value())>
             <input type="hidden" name="node" value=id.get_value() />
-            {buttons.iter().copied().map(button).collect_view()}
+            {buttons}
+            {more}
             <ErrorNote error=derived(error) />
         </form>
     }

@@ -1,52 +1,131 @@
 //! The headline and the figure of all logs, which the Cluster page and the player show.
 
 use leptos::prelude::*;
-use wiber_api::{view::NodeView, words::bytes};
+use wiber_api::{bidi::isolate_bidi, stage::Picture, view::NodeView, words::bytes};
 
 use super::{
+    contents::with_contents,
     controls::ClusterControls,
     facts::ClusterSignals,
-    figure::{FigureAxis, legend},
     members::Members,
-    row::{NodeRow, coarse_duration_text},
-    scales::{ClockAxis, LatencyAxis},
+    row::{coarse_duration_text, row_parts},
+    stage::{Picked, arrivals, stage},
 };
 use crate::{
+    conversation::OpenConversation,
     live::use_live,
+    markup::{Markup, markup},
     pages,
-    past::{href_unless_recording, unless_in_recording, use_recording},
+    past::{election_link, href_unless_recording, unless_in_recording, use_recording},
     prefix::prefixed,
     reactive::{each_name, memo},
-    ui::headline::{Clauses, Headline, separator},
+    ui::{
+        glossary::{Word, explained_text},
+        headline::{Clauses, Headline, separator},
+        parts::{block, drawing, link, text_if},
+        stale::pausable_memo,
+    },
 };
 
+/// The figure of the Cluster page, with the warnings and the members below it.
 #[component]
 pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
-    let live = use_live();
-    let ids = memo(move || live.node_ids());
     view! {
         <section class="the-log" aria-labelledby="the-log">
-            <div class="title">
-                <h2 id="the-log">"The Raft log"</h2>
-                {legend(facts.axis)}
-            </div>
-            <div class="set figure" class:hurried=move || facts.moves_too_fast.get()>
-                <div class="row axis-row">
-                    <div class="who"></div>
-                    <div class="figure-cell">
-                        <FigureAxis axis=facts.axis />
-                    </div>
-                    <ClockAxis />
-                    <LatencyAxis />
-                </div>
-                {each_name(ids, move |id| view! { <NodeRow id facts /> }.into_any())}
-            </div>
+            {titled_stage(facts, None, pages::node)}
             <Warnings facts />
             {disk_and_ports()}
             {unless_in_recording(&|| view! { <Members facts /> }.into_any())}
         </section>
     }
     .into_any()
+}
+
+/// Renders the figure of the nodes' reports under its title. Each node's name links to `href`.
+pub fn titled_stage(facts: ClusterSignals, picked: Option<Picked>, href: fn(&str) -> String) -> AnyView {
+    let (live, is_busy) = (use_live(), facts.is_busy);
+    let reported = memo(move || {
+        let mut picture = Picture::of_nodes(&live.nodes(), None);
+        picture.hops.retain(|hop| hop.is_ballot || !is_busy.get());
+        picture
+    });
+    let picture = with_contents(memo(move || !is_busy.get()), reported);
+    let travelled = Memo::new(move |before: Option<&(Picture, Markup)>| {
+        let (now, before) = (reported.get(), before.cloned().unwrap_or_default());
+        let hops = now.arrivals_since(&before.0);
+        let tokens = if hops.is_empty() || is_busy.get() {
+            before.1
+        } else {
+            arrivals(&now, &hops)
+        };
+        (now, tokens)
+    });
+    let overlay = drawing("", memo(move || travelled.read().1.clone()));
+    let conversation = use_context::<OpenConversation>();
+    view! {
+        <div class="title">
+            <h2 id="the-log">"The nodes and their logs"</h2>
+            <p>{move || legend(is_busy.get())}</p>
+            {again_links(facts, conversation)}
+        </div>
+        {stage(picture, picked, Some(overlay), move |id| row_parts(href(&id), id, facts))}
+        {conversation.map(|conversation| own_message(picture, conversation))}
+    }
+    .into_any()
+}
+
+fn legend(is_busy: bool) -> AnyView {
+    let words = [Word::Entry, Word::Commit, Word::Majority, Word::Match];
+    let text = match (use_recording().is_some_and(|past| !past.is_intact), is_busy) {
+        (true, _) => "Each cell is an [entry]. “Committed” is a node’s own claim, which may be false here.",
+        (_, true) => {
+            "Each bar is an [entry], green once [committed] by a [majority]. The leader tracks each [match]."
+        }
+        (_, false) => {
+            "Each cell is an [entry]. It is [committed], and so safe, once a [majority] has it on disk."
+        }
+    };
+    explained_text(text, &words)
+}
+
+/// The links that replay this page's newest message and the newest election.
+fn again_links(facts: ClusterSignals, conversation: Option<OpenConversation>) -> AnyView {
+    let term = memo(move || facts.summary.read().term);
+    let election = memo(move || election_link(term.get()).filter(|_| term.get() > 0));
+    let message = memo(move || {
+        Some(pages::message(
+            &conversation?.topic()?,
+            conversation?.newest_sent()?.offset?,
+        ))
+    });
+    let button = |href: Memo<Option<String>>, name: &'static str| {
+        let address = memo(move || href.get().unwrap_or_default() + "&play=1");
+        link("btn", address, memo(move || text_if(href.read().is_some(), name)))
+    };
+    view! {
+        <p class="end again" class:absent=move || election.read().is_none()>
+            <i>"Again, slowly:"</i>{button(message, "my message")}{button(election, "this election")}
+        </p>
+    }
+    .into_any()
+}
+
+/// Says where the newest message of this page is, and whether it is safe.
+fn own_message(picture: Memo<Picture>, conversation: OpenConversation) -> AnyView {
+    let sentence = pausable_memo(use_live(), move || {
+        let (sent, picture) = (conversation.newest_sent()?, picture.read());
+        // Of a doomed copy and a later one, the later one counts.
+        let cell = picture
+            .cells()
+            .filter(|cell| cell.is_marked)
+            .max_by_key(|cell| cell.term);
+        let (is_safe, fate) = picture.whereabouts(cell, sent.offset.is_some());
+        let class = if is_safe { "committed" } else { "follower" };
+        Some(
+            markup!(r#"<p class="{class}">Your message “{}” {fate}</p>"#, isolate_bidi(&sent.excerpt); class, fate),
+        )
+    });
+    block("own-message", memo(move || sentence.get().unwrap_or_default()))
 }
 
 /// The headline, its explanation, and the buttons that start and stop the cluster.

@@ -1,8 +1,8 @@
-//! Gives the tour access to the conversation on the Cluster page.
+//! Gives the tour and the figure access to the conversation on the Cluster page.
 
 use leptos::prelude::*;
 
-use super::Context;
+use super::{Context, state::KnownMessage};
 
 /// The conversation that the page shows. Holds `None` while the conversation loads. Also holds `None` for the role
 /// `look`, which is not allowed to read messages.
@@ -25,6 +25,24 @@ impl OpenConversation {
     pub fn sent_messages_state(self) -> Option<(Option<u64>, bool)> {
         let transcript = self.0.get()?.transcript;
         transcript.try_with(|transcript| (transcript.newest_own_offset(), transcript.has_unsent()))
+    }
+
+    /// Returns the message `id` of `topic`, if the page shows it.
+    pub fn message(self, topic: &str, id: &str) -> Option<KnownMessage> {
+        let transcript = self
+            .0
+            .get()
+            .filter(|_| self.topic().as_deref() == Some(topic))?
+            .transcript;
+        transcript.try_with(|transcript| transcript.message(id))?
+    }
+
+    /// Returns the oldest message that this page is still sending, or else the newest one that it has sent.
+    pub fn newest_sent(self) -> Option<KnownMessage> {
+        self.0
+            .get()?
+            .transcript
+            .try_with(|transcript| transcript.message(transcript.current_own_id()?))?
     }
 
     /// Puts `text` into the message box, unless the user has written something there.

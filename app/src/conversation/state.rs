@@ -11,7 +11,7 @@ use std::{
 };
 
 use wiber_api::{service::MessageView, words::group_digits};
-use wiber_protocol::record::MAX_BODY_BYTES;
+use wiber_protocol::{conversation::split_sender, record::MAX_BODY_BYTES};
 
 use super::delivery::{
     Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt,
@@ -58,6 +58,19 @@ pub enum Line {
     Stored(StoredMessage),
     Outgoing(OutgoingMessage),
 }
+
+/// What the figure of the cluster shows of a message.
+pub struct KnownMessage {
+    pub id: String,
+    pub sender: String,
+    pub excerpt: String,
+    /// `None` until the cluster has confirmed the message.
+    pub offset: Option<u64>,
+    /// Whether this page has sent it.
+    pub is_own: bool,
+}
+
+const EXCERPT_CHARS: usize = 40;
 
 /// The reason why a message was not added to the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -392,6 +405,54 @@ impl Transcript {
             });
         let own = self.stored.iter().filter(|stored| stored.own.is_some());
         own.map(|stored| stored.view.offset).chain(acknowledged).max()
+    }
+
+    pub(super) fn current_own_id(&self) -> Option<&str> {
+        let sending = self.outbox.iter().find(|outgoing| !outgoing.delivery.is_final());
+        let confirmed =
+            (self.outbox.iter()).rfind(|outgoing| matches!(outgoing.delivery, Delivery::Acknowledged(_)));
+        let stored = || {
+            Some(
+                &*self
+                    .stored
+                    .iter()
+                    .rfind(|stored| stored.own.is_some())?
+                    .view
+                    .message_id,
+            )
+        };
+        sending
+            .or(confirmed)
+            .map(|outgoing| &*outgoing.message_id)
+            .or_else(stored)
+    }
+
+    pub(super) fn message(&self, id: &str) -> Option<KnownMessage> {
+        let known = |sender: &str, text: &str, offset, is_own| {
+            let start: String = text.chars().take(EXCERPT_CHARS).collect();
+            KnownMessage {
+                id: id.to_owned(),
+                sender: sender.to_owned(),
+                excerpt: if start.len() < text.len() {
+                    start + "…"
+                } else {
+                    start
+                },
+                offset,
+                is_own,
+            }
+        };
+        if let Some(outgoing) = self.outbox.iter().find(|outgoing| outgoing.message_id == id) {
+            let offset = match &outgoing.delivery {
+                Delivery::Acknowledged(receipt) => receipt.offset,
+                _ => None,
+            };
+            return Some(known(&outgoing.sender, &outgoing.text, offset, true));
+        }
+        let StoredMessage { view, own } = self.stored.iter().rfind(|stored| stored.view.message_id == id)?;
+        let (sender, text) = split_sender(&view.text, &view.topic, view.sender.as_deref());
+        (view.binary_bytes.is_none() && view.deletes.is_none())
+            .then(|| known(sender.unwrap_or_default(), text, Some(view.offset), own.is_some()))
     }
 
     /// Returns true if the outbox has an unconfirmed message.

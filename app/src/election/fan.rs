@@ -2,17 +2,25 @@
 //! really happened.
 
 use wiber_api::{
-    election::ElectionStory,
+    election::{ElectionRole, ElectionStory},
     words::{as_float, duration_from_us},
 };
 
-use super::stage::{arrow_colour, cross, role_class_and_label};
 use crate::{
     markup::{Markup, markup},
     message::ink::{SvgBuilder, TimeScale},
 };
 
 const FAN_HEIGHT: f64 = 50.0;
+
+fn role_class(role: ElectionRole) -> &'static str {
+    match role {
+        ElectionRole::Leader => "leader",
+        ElectionRole::Follower => "follower",
+        ElectionRole::Candidate => "candidate",
+        ElectionRole::Silent | ElectionRole::Gone => "qq",
+    }
+}
 
 fn lane_y(place: usize) -> f64 {
     48.0 + 30.0 * as_float(place)
@@ -36,7 +44,7 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     );
     for (place, node) in now.nodes.iter().enumerate() {
         ink.text(
-            &format!("margin {}", role_class_and_label(node.role).0),
+            &format!("margin {}", role_class(node.role)),
             (0.0, lane_y(place) + 4.0),
             &node.id,
         );
@@ -83,7 +91,7 @@ fn draw_lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width:
     for (place, node) in step.nodes.iter().enumerate() {
         let y = lane_y(place);
         ink.line(
-            &format!("life {}", role_class_and_label(node.role).0),
+            &format!("life {}", role_class(node.role)),
             (x(0.0), y),
             (x(1.0), y),
         );
@@ -105,9 +113,18 @@ fn draw_lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width:
         } else {
             (x(0.75), to)
         };
-        ink.arrow(arrow_colour(step), (x(0.25), from), end);
+        let colour = if step.is_of_ballots() {
+            "candidate"
+        } else {
+            "leader"
+        };
+        ink.arrow(colour, (x(0.25), from), end);
         if arrow.lost {
-            ink.shape("hollow alarm", end, &cross());
+            ink.shape(
+                "hollow alarm",
+                end,
+                &markup!(r#"<path d="M-4 -4l8 8m0 -8l-8 8"/>"#),
+            );
         }
     }
 }

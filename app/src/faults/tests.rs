@@ -6,7 +6,7 @@ use wiber_protocol::status::{
 };
 
 use super::{
-    arrows, forecast,
+    forecast,
     model::{Model, PublishForecast},
     scenarios, sides,
 };
@@ -85,22 +85,6 @@ fn scenarios_do_what_their_titles_say_at_every_size() {
                 _ => matches!(outlook, PublishForecast::Continues { added_ms: 0, .. }),
             };
             assert!(is_true, "{} with {size} nodes: {outlook:?}", offer.scenario.title);
-        }
-    }
-}
-
-#[test]
-fn neighbours_in_the_diagram_leave_room_for_an_arrow() {
-    for count in 2..=7 {
-        for place in 0..count {
-            let (one, next) = (
-                arrows::centre(place, count),
-                arrows::centre((place + 1) % count, count),
-            );
-            assert!(
-                (one.0 - next.0).hypot(one.1 - next.1) > 90.0,
-                "{place} of {count}"
-            );
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Draws the steps and the results of one run of a demo scene. The functions have no side effects.
 
 use wiber_api::{
-    goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, WINDOWS_MS},
-    words::{join_with_and, split_last_digits},
+    goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, SuspicionSample, WINDOWS_MS},
+    stage::SUSPICION_THRESHOLD,
+    words::{as_float, duration_from_us, join_with_and},
 };
-use wiber_protocol::status::EntryMark;
 
 use crate::{
     markup::{Markup, markup},
@@ -39,13 +39,7 @@ pub(super) fn steps(run: Option<&SceneRun>) -> Markup {
 /// Draws the findings of a run. If the scene had subscribers, the index `window` selects one of them.
 pub(super) fn findings(findings: &SceneFindings, window: usize) -> Markup {
     let mut html = Markup::default();
-    if !findings.fetched.is_empty() {
-        let (found, fetched) = (
-            entries("found", &findings.found),
-            entries("fetched", &findings.fetched),
-        );
-        html.push(&markup!(r#"<div class="goal-log">{}{}</div>"#, found, fetched));
-    }
+    html.push(&suspicion_chart(&findings.suspicions));
     if let Some(delivered) = findings.received.get(window) {
         html.push(&order_figure(
             [&findings.sent, &findings.received[0], delivered],
@@ -74,21 +68,33 @@ fn row(row: &ReadingRow) -> Markup {
     )
 }
 
-fn entries(kind: &str, entries: &[EntryMark]) -> Markup {
-    if entries.is_empty() {
+/// Draws each node's suspicion over the time since the freeze, and the threshold.
+fn suspicion_chart(samples: &[SuspicionSample]) -> Markup {
+    let Some((first, last)) = samples.first().zip(samples.last()) else {
         return Markup::default();
-    }
-    let items = entries.iter().map(|entry| {
-        markup!(
-            r#"<li title="entry {} of term {}">{}</li>"#,
-            entry.index,
-            entry.term,
-            split_last_digits(entry.index).1
-        )
-    });
+    };
+    let took_us = (last.at_us - first.at_us).max(1);
+    let y_of = |phi: f64| 100.0 - 75.0 * phi / SUSPICION_THRESHOLD;
+    let dots = samples
+        .iter()
+        .filter(|sample| y_of(sample.phi) >= 0.0)
+        .map(|sample| {
+            let (x, y) = (
+                100.0 * as_float(sample.at_us - first.at_us) / as_float(took_us),
+                y_of(sample.phi),
+            );
+            let class = if sample.phi < SUSPICION_THRESHOLD {
+                "candidate"
+            } else {
+                "alarm"
+            };
+            markup!(r#"<circle class="{class}" cx="{x:.1}%" cy="{y:.1}%" r="3"/>"#; class, x, y)
+        });
     markup!(
-        r#"<figure class="{kind}" style="flex:{}"><ol>{}</ol><figcaption>{kind} entries</figcaption></figure>"#,
-        entries.len(), items.collect::<Markup>(); kind
+        r#"<svg class="goal-phi" role="img" aria-label="The suspicion of {0} rises. After {1}, another node leads."><line x2="100%" y1="100%" y2="100%"/><line class="alarm" x2="100%" y1="25%" y2="25%"/><text class="alarm" y="25%" dy="-6">the threshold, φ 8</text>{2}<text y="100%" dy="18">{0} is frozen</text><text x="100%" y="100%" dy="18" text-anchor="end">new leader after {1}</text></svg><p class="goal-caption">Each dot is one node’s answer when the gateway asked for its φ. A follower also waits for three missed heartbeats.</p>"#,
+        first.peer,
+        duration_from_us(took_us),
+        dots.collect::<Markup>()
     )
 }
 

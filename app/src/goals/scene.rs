@@ -1,4 +1,4 @@
-//! The page of one scene: its controls, the findings of its newest run, that run's steps, and the nodes.
+//! The page of one scene: its controls, the nodes or the slow replay, and the findings and steps of its newest run.
 
 use leptos::prelude::*;
 use leptos_router::{
@@ -7,20 +7,23 @@ use leptos_router::{
 };
 use wiber_api::{
     goals::{Scene, SceneNodes, SceneRun, SceneRuns, WINDOWS_MS},
+    stage::Replay,
     words::percent_encode,
 };
 
 use super::{catalog, figures, offer, texts};
 use crate::{
-    cluster::{badge::node_badge, facts::ClusterSignals},
+    cluster::{facts::ClusterSignals, overview::titled_stage},
     live::use_live,
     markup::markup,
+    message::replay::Player,
     pages,
     reactive::{derived, each_name, memo},
     rest::{self, Refresh},
     ui::{
+        controls::focus,
         glossary::explained_text,
-        parts::{block, paragraph, section, span, time_or_age_text},
+        parts::{block, link, paragraph, section, span, text_if, time_or_age_text},
     },
 };
 
@@ -29,10 +32,19 @@ use crate::{
 const DEFAULT_WINDOW_INDEX: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {
-    let (live, goal, (lesson, words)) = (use_live(), catalog::goal_of(scene), texts::lesson(scene));
-    let (facts, chosen) = (ClusterSignals::from_live(live), chosen_node(scene));
+    let (goal, (lesson, words)) = (catalog::goal_of(scene), texts::lesson(scene));
+    let (query, chosen) = (use_query_map(), chosen_node(scene));
     let runs = rest::load::<SceneRuns>(Refresh::Seconds(1), || "/api/goals".to_owned());
     let run = memo(move || runs.read(|all| all.runs.iter().find(|run| run.scene == scene).cloned()));
+    // A scene that begins takes the figure back from the replay.
+    let is_over = memo(move || run.read().as_ref().is_some_and(|run| run.is_over));
+    let is_replayed = memo(move || {
+        ["play", "step"]
+            .iter()
+            .any(|name| query.read().get_str(name).is_some())
+            && is_over.get()
+    });
+    let again = memo(move || text_if(is_over.get() && !is_replayed.get(), "Again, slowly"));
     let steps = block(
         "goal-steps set",
         memo(move || figures::steps(run.read().as_ref())),
@@ -45,16 +57,50 @@ pub(super) fn scene(scene: Scene) -> AnyView {
         <div class="goal-controls">
             {scene.takes_node().then(|| node_choice(scene, chosen))}
             {offer::button(scene, chosen, runs)}
+            {link("btn", memo(move || catalog::scene_href(scene) + "&play=1"), again)}
         </div>
-        <div class="goal-nodes" role="group" aria-label="The nodes">
-            {each_name(memo(move || live.node_ids()), move |id| node_badge(id, facts))}
-        </div>
+        {move || if is_replayed.get() { untrack(|| slow_replay(scene)) } else { untrack(live_stage) }}
         <div class="two">
             {result(scene, run)}
             {section("", "Step by step", "What the gateway did, and what the nodes answered.".into_any(), vec![steps])}
         </div>
         {catalog::links(Some(scene))}
     }
+    .into_any()
+}
+
+fn live_stage() -> AnyView {
+    let stage = titled_stage(ClusterSignals::from_live(use_live()), None, pages::node);
+    view! { <section class="the-log" aria-labelledby="the-log">{stage}</section> }.into_any()
+}
+
+fn slow_replay(scene: Scene) -> AnyView {
+    let replay = rest::load::<Replay>(Refresh::Never, move || {
+        format!("/api/trace/replay?scene={}", scene.name())
+    });
+    let player = Player::new(
+        memo(move || replay.read(|replay| replay.steps.clone())),
+        memo(move || catalog::scene_href(scene)),
+    );
+    let problem = memo(move || match replay.error.get() {
+        Some(error) => error.detail,
+        None => text_if(
+            replay.read(|replay| replay.steps.is_empty()),
+            "The gateway no longer has this run’s events. Play the scene again.",
+        ),
+    });
+    // The link that has opened the replay is gone.
+    Effect::new(move |_| {
+        replay
+            .value
+            .read()
+            .is_some()
+            .then(|| request_animation_frame(|| focus(".replay button")))
+    });
+    vec![
+        paragraph("goal-blank", problem),
+        player.view(catalog::scene_href(scene), memo(|| None)),
+    ]
     .into_any()
 }
 

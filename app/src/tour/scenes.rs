@@ -68,8 +68,8 @@ impl Scene {
                 &[Word::Leader, Word::Vote, Word::Term],
             ),
             Self::Publish => (
-                "The leader adds your message to its log as a new [entry], the last bar, and copies it to the others. \
-                 Once a [majority] has it on disk, it is [committed]: the bar is green, and you get an acknowledgement.",
+                "The leader adds your message to its log as a new [entry], the last cell, and copies it to the others. \
+                 Once a [majority] has it on disk, it is [committed]: the cell turns green, and you get an acknowledgement.",
                 &[Word::Entry, Word::Majority, Word::Commit],
             ),
             Self::KillLeader => (

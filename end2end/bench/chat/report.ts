@@ -1,4 +1,4 @@
-// Formats each measurement as a line, and the medians of all runs as the README's table.
+// Formats each measurement as a line, and the medians of all runs as a table.
 import type { Figures, Measurement } from './measure.ts';
 import { type RowName, sizesFor } from './rows.ts';
 import { SIDES, type SideName } from './sides.ts';

@@ -34,6 +34,24 @@ pub struct ElectionStory {
     /// How long the election took, from its first step. Any later steps show what happened after the election.
     pub took_us: i64,
     pub steps: Vec<ElectionStep>,
+    /// Where the voters' logs ended before the election, as far as that was recorded.
+    #[serde(default)]
+    pub logs: Vec<ElectionLog>,
+    /// The voters that had the winner's first entry only in memory when it was committed.
+    #[serde(default)]
+    pub unflushed: Vec<String>,
+    /// The last entry that the winner knew to be committed before the election, or 0.
+    #[serde(default)]
+    pub commit_index: u64,
+}
+
+/// The end of a voter's log. A leader that was not heard again had at least this entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ElectionLog {
+    pub node: String,
+    pub last_index: u64,
+    pub last_term: u64,
 }
 
 /// One step of an election.
@@ -54,6 +72,13 @@ pub struct ElectionStep {
     pub speech: String,
     /// The candidate whose votes this step counts.
     pub candidate: Option<String>,
+}
+
+impl ElectionStep {
+    /// Returns whether the step's arrows ask for votes or answer such a request.
+    pub fn is_of_ballots(&self) -> bool {
+        self.jargon.contains("vote")
+    }
 }
 
 /// A voter at one step. `null` stands for a fact that is not known at this step.

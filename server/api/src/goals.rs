@@ -101,6 +101,20 @@ pub struct SceneFindings {
     /// For `reordering`: the messages that each subscriber received. There is one subscriber for each window size, and the
     /// first subscriber has no window.
     pub received: Vec<Vec<SeenMessage>>,
+    /// For `detection`: the other nodes' suspicions of the frozen leader, oldest first.
+    #[serde(default)]
+    pub suspicions: Vec<SuspicionSample>,
+}
+
+/// The suspicion φ that `node` had of `peer` when the gateway asked.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SuspicionSample {
+    /// Microseconds since the start of the run.
+    pub at_us: i64,
+    pub node: String,
+    pub peer: String,
+    pub phi: f64,
 }
 
 /// The reordering window of each subscriber in the scene `reordering`. A subscriber with the window 0 receives the

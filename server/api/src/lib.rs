@@ -25,5 +25,6 @@ pub mod search;
 pub mod service;
 pub mod slowdown;
 pub mod sort;
+pub mod stage;
 pub mod view;
 pub mod words;

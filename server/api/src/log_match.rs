@@ -40,7 +40,7 @@ fn last_term(status: &NodeStatus) -> u64 {
 }
 
 /// Returns the index of the last entry that both logs have, or `None` if they have no known term in common.
-fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
+pub(crate) fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
     one.iter().rev().find_map(|own| {
         let same = other.iter().find(|run| run.term == own.term)?;
         Some(own.last_index.min(same.last_index))

@@ -1,5 +1,6 @@
 //! Derives the state of each node and a summary of the cluster from the [`ClusterView`].
 
+use serde::{Deserialize, Serialize};
 use wiber_protocol::status::{Formation, MemberList, MemberStatus, Outlook, Quorum, Role, Standing, Verdict};
 
 use crate::view::{NodeView, ProcessState, newest_members};
@@ -32,7 +33,9 @@ impl Colour {
 }
 
 /// The state of one node, derived from its process and its last status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
 pub enum NodeState {
     Leader,
     /// The node believes that it leads, but other members are in a later term.
@@ -59,6 +62,7 @@ pub enum NodeState {
     /// The gateway has suspended the process.
     Frozen,
     /// The process does not run. It was stopped on request, or the gateway has never seen it run.
+    #[default]
     Stopped,
     /// The process ended, and nobody asked the gateway to end it.
     Failed,

@@ -50,8 +50,15 @@ pub enum ProcessState {
 }
 
 impl ProcessState {
+    pub fn pid(&self) -> Option<u32> {
+        match self {
+            Self::Starting { pid } | Self::Running { pid, .. } => Some(*pid),
+            Self::Stopped | Self::Exited { .. } => None,
+        }
+    }
+
     pub fn is_running(&self) -> bool {
-        matches!(self, Self::Starting { .. } | Self::Running { .. })
+        self.pid().is_some()
     }
 }
 

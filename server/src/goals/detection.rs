@@ -1,23 +1,29 @@
 //! Freezes the leader, and reports the other nodes' suspicion levels (of their failure detectors) before, during and
 //! after the freeze.
 
-use tokio::time::Instant;
+use std::{pin::pin, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 use wiber_api::{
-    goals::{ReadingRow, SceneFindings, SceneReading},
+    goals::{ReadingRow, SceneFindings, SceneReading, SuspicionSample},
+    stage::SUSPICION_THRESHOLD,
     view::ClusterView,
 };
 
 use super::{line::ms_since, stage::Stage};
 
-/// The suspicion level at which a follower considers its leader failed (`node/broker/src/replica/leader.rs`).
-const SUSPICION_THRESHOLD: f64 = 8.0;
+/// φ rises to its threshold between two reports of a node, so the scene asks for it at this interval.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
+/// Once this many rounds of samples are kept, every other one is dropped, and the interval doubles.
+const MAX_ROUNDS: usize = 64;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let old = &stage.cast.target;
     let before = await_suspicion_levels(stage, "answers", false).await?;
     stage.freeze().await?;
     let frozen_at = Instant::now();
-    let new = stage.await_other_leader().await?;
+    let (new, suspicions) = sample_until_elected(stage).await?;
     let took_ms = ms_since(frozen_at);
     let meanwhile = await_suspicion_levels(stage, "is frozen", true).await?;
     stage.revive().await?;
@@ -25,8 +31,31 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     Ok(SceneFindings {
         summary: format!("{old} fell silent, and {new} took over within {took_ms:.0} ms."),
         rows: vec![before, meanwhile, after],
+        suspicions,
         ..SceneFindings::default()
     })
+}
+
+/// Waits for a new leader. Returns its name, and the suspicions until then.
+async fn sample_until_elected(stage: &Stage) -> anyhow::Result<(String, Vec<SuspicionSample>)> {
+    let (voters, mut elected) = (stage.cast.other_voters(), pin!(stage.await_other_leader()));
+    let (mut rounds, mut interval) = (Vec::new(), SAMPLE_INTERVAL);
+    let sample = || join_all(voters.iter().map(|node| stage.suspicion_of_target(node)));
+    let leader = loop {
+        rounds.push(sample().await);
+        if rounds.len() == MAX_ROUNDS {
+            (rounds, interval) = (rounds.into_iter().step_by(2).collect(), 2 * interval);
+        }
+        tokio::select! {
+            biased;
+            leader = &mut elected => break leader?,
+            () = sleep(interval) => {}
+        }
+    };
+    rounds.push(sample().await);
+    let mut samples: Vec<_> = rounds.into_iter().flatten().flatten().collect();
+    samples.sort_by_key(|sample| sample.at_us);
+    Ok((leader, samples))
 }
 
 /// Waits until all other voters suspect the target (or trust it, if `is_suspected` is false). Returns their suspicion

@@ -8,12 +8,16 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_api::{
-    goals::{SceneNodes, SceneStep},
+    goals::{SceneNodes, SceneStep, SuspicionSample},
     service::{NodeAction, ServiceError},
     view::ClusterView,
 };
 use wiber_client::Client;
-use wiber_protocol::{status::Fault, topic_op::TopicSettings};
+use wiber_net::admin;
+use wiber_protocol::{
+    status::{Fault, NodeStatus},
+    topic_op::TopicSettings,
+};
 
 use super::{
     SharedRun,
@@ -31,6 +35,7 @@ const LEFTOVER_AGE_S: i64 = 600;
 /// How long a scene waits for a condition. It checks the condition every `POLL_INTERVAL`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct Changes {
@@ -153,6 +158,23 @@ impl Stage {
     pub(super) async fn read_current(&self, node: &str) -> anyhow::Result<Exchange> {
         self.ask_until_accepted(node, &format!("READ {} --strong", self.topic))
             .await
+    }
+
+    /// Asks `node` how strongly it suspects the target. Returns `None` if it does not say, which leaves a gap in the figure.
+    pub(super) async fn suspicion_of_target(&self, node: &str) -> Option<SuspicionSample> {
+        let spec = self.faults.supervisor.running_spec(node).ok()?;
+        let asked = self.began.elapsed();
+        let (_, body) = admin::fetch(&spec, admin::get("/status"), STATUS_TIMEOUT)
+            .await
+            .ok()?;
+        let peers = serde_json::from_slice::<NodeStatus>(&body).ok()?.peers;
+        let peer = peers.into_iter().find(|peer| peer.id == self.cast.target)?;
+        Some(SuspicionSample {
+            at_us: ((asked + self.began.elapsed()) / 2).as_micros().try_into().ok()?,
+            node: node.to_owned(),
+            phi: peer.suspicion?.abs(),
+            peer: peer.id,
+        })
     }
 
     /// Waits until `find` finds something in the gateway's view. `what` names it in the error.

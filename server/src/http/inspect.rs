@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use axum::{Json, extract::State, http::StatusCode};
+use futures_util::future::join_all;
 use schemars::JsonSchema;
-use wiber_api::{activity::ActivityReport, invariants::InvariantsReport, service::ServiceError};
+use wiber_api::{
+    activity::ActivityReport, invariants::InvariantsReport, service::ServiceError, stage::NewestEntries,
+};
 use wiber_net::admin;
 use wiber_protocol::log_page::LogPage;
 
@@ -15,6 +18,7 @@ use crate::{
 };
 
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+const NEWEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Cluster)
@@ -24,6 +28,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("get_log_entries", "Describe log entries of a node")
         .details("The entries and segment files around an index, without message bodies.")
         .errors(&[400])
+        .for_look("GET /api/entries", newest_entries)
+        .summary("get_newest_entries", "Describe the newest entries of all logs")
+        .details("Has no message bodies, and leaves out a node that does not answer within half a second.")
+        .function(None)
         .for_look("GET /api/activity", activity)
         .summary("get_activity", "Get recent times and rates")
         .for_look("GET /api/invariants", invariants)
@@ -43,16 +51,39 @@ async fn log(
     PathOf(id): PathOf<String>,
     QueryOf(query): QueryOf<EntriesQuery>,
 ) -> Result<Json<LogPage>, ApiError> {
-    let spec = gateway.supervisor.running_spec(&id)?;
+    read_log(&gateway, &id, query.index, LOG_TIMEOUT).await.map(Json)
+}
+
+async fn newest_entries(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<NewestEntries> {
+    let nodes = gateway.cluster.nodes();
+    let asked = nodes.iter().filter(|node| node.takes_part());
+    let pages = join_all(asked.map(|node| read_log(&gateway, &node.id, None, NEWEST_TIMEOUT))).await;
+    let mut entries: Vec<_> = pages
+        .into_iter()
+        .flatten()
+        .flat_map(|page| page.entries)
+        .collect();
+    entries.sort_by_key(|entry| (entry.index, entry.term));
+    entries.dedup();
+    Json(NewestEntries { entries })
+}
+
+async fn read_log(
+    gateway: &GatewayState,
+    id: &str,
+    index: Option<u64>,
+    timeout: Duration,
+) -> Result<LogPage, ApiError> {
+    let spec = gateway.supervisor.running_spec(id)?;
     let mut request = admin::get("/log");
-    if let Some(index) = query.index {
+    if let Some(index) = index {
         *request.uri_mut() = format!("/log?index={index}")
             .parse()
             .expect("digits are valid in a query");
     }
-    let (status, body) = admin::fetch(&spec, request, LOG_TIMEOUT)
+    let (status, body) = admin::fetch(&spec, request, timeout)
         .await
-        .map_err(|error| admin_request_error(&id, &error))?;
+        .map_err(|error| admin_request_error(id, &error))?;
     let page = match status {
         StatusCode::OK => serde_json::from_slice(&body)
             .map_err(|error| format!("The answer of {id} cannot be read: {error}.")),
@@ -64,7 +95,7 @@ async fn log(
             String::from_utf8_lossy(&body).trim()
         )),
     };
-    Ok(Json(page.map_err(ServiceError::Unavailable)?))
+    Ok(page.map_err(ServiceError::Unavailable)?)
 }
 
 async fn activity(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ActivityReport> {

@@ -1,6 +1,8 @@
-//! The routes under `/api/trace`: the nodes' trace events, the path of one message, and the steps of one election.
+//! The routes under `/api/trace`: the nodes' trace events, the path of one message, the steps of one election,
+//! and slow replays.
 
 mod message;
+mod replay;
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
@@ -30,6 +32,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .details("Without `topic`, follows the newest message that is traced in every step.")
         .for_look("GET /api/trace/election", election)
         .summary("replay_election", "Read the steps of an election")
+        .for_look("GET /api/trace/replay", replay::replay)
+        .summary("replay_slowly", "Replay a message or a scene")
+        .details("Returns the dashboard's picture after each recorded event, without message bodies.")
+        .function(None)
 }
 
 /// Runs a search of the archive on the blocking pool. It takes milliseconds.

@@ -41,7 +41,7 @@ impl ErrorKind {
             "conflict",
             "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, `unknown_seen`, \
              `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied`, `other_reader`, `not_delivered`, \
-             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled`, `too_many_marks`, \
+             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled`, `too_many_marks`, `not_marked`, \
              `cannot_be_room`, `too_many_participants`, `too_many_rooms`, `too_many_blocks`, `too_many_rows` and `not_stored`.",
         ),
         kind(410, "offset_out_of_range", "This offset was deleted."),
@@ -60,13 +60,13 @@ impl ErrorKind {
         kind(
             504,
             "outcome_unknown",
-            "The change may or may not have been made. If a request got no reply, the code is `no_reply`.",
+            "The change may or may not have been made. If a request got no reply, the code is `no_reply`. If a job's result did not come in time, it is `result_timeout`.",
         ),
         kind(
             507,
             "topic_full",
-            "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_groups`, `too_many_tracked` or \
-             `too_many_delayed`.",
+            "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_groups`, `too_many_tracked`, \
+             `too_many_delayed`, `too_many_schedules` or `run_refused`.",
         ),
     ];
 

@@ -41,7 +41,7 @@ const MAX_RARE_EVENTS: usize = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventClass {
-    /// A change of role, a vote, a fault, or a node's first append or first commit in a term.
+    /// A change of role, a vote, a fault, or a node's first append, its flush or the first commit in a term.
     Change,
     /// An RPC message of an election. Nodes in a minority repeat these messages for as long as they have no leader.
     Ballot,
@@ -68,6 +68,8 @@ struct EventSource {
     /// at the gateway.
     ahead_us: i64,
     append_term: u64,
+    /// The first entry of the newest term, until the node has flushed it.
+    unflushed_first: Option<u64>,
     commit_term: u64,
     /// The state of sampling old events: `(current time window, events kept from it so far)`.
     window: (i64, usize),
@@ -78,7 +80,18 @@ impl EventSource {
         let is_first = |term: &mut u64| std::mem::replace(term, event.term) != event.term;
         match (event.kind, event.rpc.as_ref().map(|rpc| rpc.kind)) {
             (EventKind::Role | EventKind::Vote | EventKind::Fault, _) => EventClass::Change,
-            (EventKind::Append, _) if is_first(&mut self.append_term) => EventClass::Change,
+            (EventKind::Append, _) if is_first(&mut self.append_term) => {
+                self.unflushed_first = event.log_index;
+                EventClass::Change
+            }
+            (EventKind::Flush, _)
+                if self
+                    .unflushed_first
+                    .take_if(|first| Some(*first) <= event.log_index)
+                    .is_some() =>
+            {
+                EventClass::Change
+            }
             (EventKind::Commit, _) if is_first(&mut self.commit_term) => EventClass::Change,
             (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer)) => EventClass::Ballot,
             (_, Some(RpcKind::Heartbeat | RpcKind::ReadIndex)) => EventClass::Routine,
@@ -176,10 +189,17 @@ impl Archive {
         self.excerpt(EventClass::Ballot)
     }
 
+    /// Returns all events of `period`, which is in cluster time.
+    pub(crate) fn excerpt_of(&self, period: &RangeInclusive<i64>) -> TraceExcerpt {
+        self.excerpt_where(&|kept| period.contains(&kept.at_us))
+    }
+
     fn excerpt(&self, class: EventClass) -> TraceExcerpt {
-        let wanted = self
-            .all()
-            .filter(|kept| kept.class == class || kept.class == EventClass::Change);
+        self.excerpt_where(&|kept| kept.class == class || kept.class == EventClass::Change)
+    }
+
+    fn excerpt_where(&self, is_wanted: &dyn Fn(&ArchivedEvent) -> bool) -> TraceExcerpt {
+        let wanted = self.all().filter(|kept| is_wanted(kept));
         TraceExcerpt {
             events: wanted.map(|kept| Arc::clone(&kept.event)).collect(),
             roster: self.roster.clone(),

@@ -12,11 +12,11 @@ mod voting;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use wiber_api::{
-    election::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
+    election::{ElectionLog, ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
     recording::MAX_ELECTIONS,
     words::join_with_and,
 };
-use wiber_protocol::event::{EventKind, RpcKind};
+use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use self::facts::{Cause, ElectionFacts, ballot};
 use super::TraceExcerpt;
@@ -77,7 +77,11 @@ impl TraceExcerpt {
         let later = term.map_or(0, |term| known.range(term..).count());
         ElectionTrace {
             story: shown.and_then(|shown| {
-                build_story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)
+                build_story(
+                    &ElectionFacts::find(&events, &self.roster, shown.term),
+                    &events,
+                    shown,
+                )
             }),
             elections: known
                 .iter()
@@ -90,7 +94,11 @@ impl TraceExcerpt {
     }
 }
 
-fn build_story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionStory> {
+fn build_story(
+    facts: &ElectionFacts<'_>,
+    events: &[&TraceEvent],
+    result: ElectionResult,
+) -> Option<ElectionStory> {
     let mut voting = voting::steps(facts);
     voting.sort_by_key(|draft| draft.step.at_us);
     let (asked_us, voted_us) = (voting.first()?.step.at_us, voting.last()?.step.at_us);
@@ -117,7 +125,58 @@ fn build_story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<Elec
         silence_us: acted_us - start_us,
         took_us: over_us - start_us,
         steps,
+        logs: logs_before(facts),
+        unflushed: unflushed_at_commit(facts, events),
+        commit_index: (facts.winner_event(EventKind::Commit))
+            .and_then(|commit| commit.first_index)
+            .map_or(0, |first| first.saturating_sub(1)),
     })
+}
+
+/// Returns the voters that flushed the winner's first entry only after its commit.
+fn unflushed_at_commit(facts: &ElectionFacts<'_>, events: &[&TraceEvent]) -> Vec<String> {
+    let is_late = |node: &str| {
+        let append = facts.events_of_node(node, EventKind::Append).next()?;
+        let flushes = events
+            .iter()
+            .filter(|event| event.node == node && event.kind == EventKind::Flush);
+        let flush = flushes
+            .filter(|flush| flush.lamport > append.lamport)
+            .min_by_key(|flush| flush.lamport)?;
+        let commit = facts.winner_event(EventKind::Commit)?;
+        // A flush that the commit has waited for is earlier by both measures.
+        Some(
+            flush.lamport >= commit.lamport
+                || facts.shifts.corrected_time(flush) > facts.shifts.corrected_time(commit),
+        )
+    };
+    let late = facts.voters.iter().filter(|node| is_late(node) == Some(true));
+    late.map(|node| (*node).to_owned()).collect()
+}
+
+/// Returns where the voters' logs ended before the election.
+fn logs_before(facts: &ElectionFacts<'_>) -> Vec<ElectionLog> {
+    let log = |node: &str, (last_term, last_index)| ElectionLog {
+        node: node.to_owned(),
+        last_index,
+        last_term,
+    };
+    let rpcs = facts.rounds.iter().flat_map(|round| &round.rpcs);
+    let ballots = rpcs.flat_map(|rpc| [(rpc.from, rpc.request()), (rpc.to, rpc.response())]);
+    let mut ends: BTreeMap<&str, (u64, u64)> = ballots
+        .filter_map(|(node, event)| Some((node, ballot(event).filter(|own| own.last_term < facts.term)?)))
+        .map(|(node, own)| (node, (own.last_term, own.last_index)))
+        .collect();
+    // A leader has all entries of its term that another node has, and those that it discarded later.
+    if let Cause::Gone(old) | Cause::Silent(old) | Cause::Handover(old) = facts.cause {
+        let discarded = facts
+            .events_of_node(old, EventKind::Fault)
+            .find_map(|event| event.log_index);
+        let copies = ends.values().copied().filter(|(term, _)| term + 1 == facts.term);
+        let end = copies.chain(discarded.map(|index| (facts.term - 1, index))).max();
+        ends.extend(end.map(|end| (old, end)));
+    }
+    ends.into_iter().map(|(node, end)| log(node, end)).collect()
 }
 
 /// Returns a voter's state at the start of the election. If the voter showed no sign of life up to the time `over_us`,

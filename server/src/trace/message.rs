@@ -6,11 +6,14 @@ mod spans;
 mod tests;
 mod texts;
 
-use wiber_api::message::{MessageLane, MessagePlace, MessageSpan, MessageStep as Step, MessageWay};
+use wiber_api::message::{
+    FollowedMessage, MessageLane, MessagePlace, MessageSpan, MessageStep as Step, MessageWay,
+};
 use wiber_protocol::event::{EventKind, TraceEvent};
 
+pub(super) use self::facts::is_acknowledgement;
 use self::{
-    facts::{MessageFacts, has_record, is_acknowledgement},
+    facts::{MessageFacts, has_record},
     spans::Spans,
 };
 use super::{TraceExcerpt, exchange::TimeCorrections, roster::Roster};
@@ -23,6 +26,8 @@ const NEIGHBOURHOOD_EVENTS: usize = 1_500;
 /// needs at least [`MIN_SAMPLES`].
 const MAX_SAMPLES: usize = 20;
 const MIN_SAMPLES: usize = 3;
+/// A node records the arrival of a message within this time of stamping it.
+const MAX_ARRIVAL_GAP_US: u64 = 2_000;
 
 /// What identifies a message in the trace.
 pub(crate) struct TracedMessage {
@@ -34,7 +39,69 @@ pub(crate) struct TracedMessage {
     pub(crate) received_us: i64,
 }
 
+impl From<&FollowedMessage> for TracedMessage {
+    fn from(message: &FollowedMessage) -> Self {
+        Self {
+            place: message.place.clone(),
+            node: message.node.clone(),
+            index: message.log_index,
+            lamport: message.lamport,
+            received_us: message.received_us,
+        }
+    }
+}
+
 impl TraceExcerpt {
+    /// Returns the events that move a message along, of all `events` of this excerpt.
+    pub(super) fn way_of<'a>(
+        &'a self,
+        events: &[&'a TraceEvent],
+        subject: &'a TracedMessage,
+    ) -> Vec<&'a TraceEvent> {
+        let facts = MessageFacts::find(events, &self.roster, subject);
+        let is_arrival = |event: &&TraceEvent| {
+            event.kind == EventKind::Publish
+                && event.node == subject.node
+                && event.topic.as_ref() == Some(&subject.place.topic)
+                && event.corrected_us.abs_diff(subject.received_us) <= MAX_ARRIVAL_GAP_US
+        };
+        let arrivals = events.iter().copied().filter(is_arrival);
+        let arrival = arrivals.min_by_key(|event| event.corrected_us.abs_diff(subject.received_us));
+        let mut way = vec![
+            arrival,
+            facts.commit,
+            facts.acknowledgement,
+            facts.deliveries.first().copied(),
+        ];
+        // An answer counts only if it follows a success, because the events do not tell a refusal from it.
+        let after = |cause: Option<&TraceEvent>, answer: Option<&'a TraceEvent>| {
+            answer.filter(|answer| {
+                cause.is_some_and(|cause| cause.node == answer.node && cause.lamport < answer.lamport)
+            })
+        };
+        if let Some(rpc) = facts.forward {
+            way.extend([rpc.sent, after(facts.commit, rpc.answered)]);
+        }
+        for replica in &facts.replicas {
+            let (sent, answered) = replica.rpc.map_or((None, None), |rpc| (rpc.sent, rpc.answered));
+            way.extend([
+                sent,
+                replica.append,
+                replica.flush,
+                after(replica.flush, answered),
+            ]);
+        }
+        way.into_iter().flatten().collect()
+    }
+
+    /// Returns the time from a message's arrival until its commit, or else until the last recorded event of its way.
+    pub(crate) fn duration_of_way_us(&self, subject: &TracedMessage) -> i64 {
+        let way = self.way_of(&self.events(), subject);
+        let commit = way.iter().find(|event| event.kind == EventKind::Commit);
+        let last = commit.or(way.iter().max_by_key(|event| event.corrected_us));
+        last.map_or(0, |event| (event.corrected_us - subject.received_us).max(0))
+    }
+
     /// Returns a message's path through the cluster. If its trace is incomplete, also returns the nearest message that
     /// has a complete trace.
     pub(crate) fn trace_message(&self, subject: &TracedMessage) -> (MessageWay, Option<MessagePlace>) {

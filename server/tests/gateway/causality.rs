@@ -1,7 +1,14 @@
 //! Holds the trace of real elections and publishes to Raft's rules: each cause has a lower Lamport time than its effect.
+//! The replays that the page draws from that trace are held to the same rules.
 
 use std::collections::BTreeSet;
 
+use wiber_api::{
+    election::ElectionTrace,
+    node_state::NodeState,
+    stage::{Fate, Replay, ReplayStep, election_steps},
+    view::ClusterView,
+};
 use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -73,6 +80,114 @@ fn missing_cause(all: &[TraceEvent], effect: &TraceEvent) -> Option<&'static str
         _ => return None,
     };
     (!holds).then_some(cause)
+}
+
+/// Returns the rule that a step of a replay breaks.
+fn broken_rule(step: &ReplayStep, earlier: &[ReplayStep]) -> Option<&'static str> {
+    let picture = &step.picture;
+    let row = |node: &str| picture.rows.iter().find(|row| row.node == node).unwrap();
+    let committed = || picture.cells().filter(|cell| cell.fate == Fate::Committed);
+    let newest_term = picture.cells().map(|cell| cell.term).max();
+    let was_committed = earlier.iter().flat_map(|step| step.picture.cells());
+    let mut was_committed = was_committed.filter(|cell| cell.fate == Fate::Committed);
+    let has_led = |term: u64| {
+        let mut rows = earlier.iter().chain([step]).flat_map(|step| &step.picture.rows);
+        rows.any(|row| row.state == NodeState::Leader && row.note.starts_with(&format!("term {term}")))
+    };
+    let first_term = earlier
+        .first()
+        .and_then(|first| first.picture.cells().map(|cell| cell.term).max());
+    let rules = [
+        (
+            earlier.last().is_none_or(|before| before.at_us <= step.at_us),
+            "time goes forward",
+        ),
+        (
+            picture
+                .rows
+                .iter()
+                .filter(|row| row.state == NodeState::Leader)
+                .count()
+                <= 1,
+            "at most one node leads",
+        ),
+        (
+            committed().all(|cell| picture.disks_with(cell).len() >= MAJORITY),
+            "a committed entry is on the disks of a majority",
+        ),
+        (
+            was_committed.all(|old| {
+                picture
+                    .cells()
+                    .all(|cell| !cell.is(old) || cell.fate == Fate::Committed)
+            }),
+            "a committed entry stays committed",
+        ),
+        (
+            first_term.is_none() || newest_term <= first_term || newest_term.is_some_and(has_led),
+            "an entry of a term follows its leader",
+        ),
+        (
+            picture.hops.iter().all(|hop| {
+                let index = hop
+                    .label
+                    .strip_prefix("entry ")
+                    .map(|index| index.parse::<u64>().unwrap());
+                index.is_none_or(|index| row(&hop.from).cells().any(|cell| cell.index >= index))
+            }),
+            "a node sends only entries that it has",
+        ),
+    ];
+    rules.into_iter().find(|(holds, _)| !holds).map(|(_, rule)| rule)
+}
+
+/// Waits until `steps` has a sentence with `ending`, and then checks every step.
+fn check_replay(ending: &str, steps: impl Fn() -> Vec<ReplayStep>) {
+    let steps = wait_for(ending, TIMEOUT, || {
+        Some(steps()).filter(|steps| steps.iter().any(|step| step.sentence.contains(ending)))
+    });
+    for (at, step) in steps.iter().enumerate() {
+        let told: Vec<_> = steps[..=at].iter().map(|step| &step.sentence).collect();
+        assert_eq!(
+            broken_rule(step, &steps[..at]),
+            None,
+            "{told:#?} {:?}",
+            step.picture
+        );
+    }
+}
+
+#[test]
+fn the_replays_of_a_message_an_election_and_the_scenes_follow_the_rules() {
+    let mut home = TestGateway::without_gateway(3);
+    home.start_real_nodes(&[]);
+    let replay = |query: &str| {
+        let answer = home.get(&format!("/api/trace/replay?{query}")).json();
+        serde_json::from_value::<Replay>(answer).unwrap().steps
+    };
+    wait_for("the message is stored", TIMEOUT, || {
+        (home.post("/dm/t", r#"{"message":"hi","message_id":"1"}"#).status == 200).then_some(())
+    });
+    check_replay("the publisher OK", || replay("topic=t"));
+    for (scene, ending) in [("recovery", "starts again"), ("detection", "runs again")] {
+        wait_for("the scene begins", TIMEOUT, || {
+            (home
+                .post("/api/goals", &format!(r#"{{"scene":"{scene}"}}"#))
+                .status
+                == 200)
+                .then_some(())
+        });
+        wait_for("the scene ends", TIMEOUT, || {
+            let runs = home.get("/api/goals").json();
+            (runs["runs"].as_array()?.iter().all(|run| run["is_over"] == true)).then_some(())
+        });
+        check_replay(ending, || replay(&format!("scene={scene}")));
+    }
+    check_replay("commits its first entry", || {
+        let trace: ElectionTrace = serde_json::from_value(home.get("/api/trace/election").json()).unwrap();
+        let view: ClusterView = serde_json::from_value(home.get("/api/cluster").json()).unwrap();
+        election_steps(&trace.story.unwrap_or_default(), &view.nodes)
+    });
 }
 
 #[test]

@@ -1,20 +1,18 @@
 //! The horizontal scale that the log figures of all nodes share.
 //!
-//! Each figure shows up to [`WINDOW`] of the newest entries as bars (the *window*), and the whole log as a strip. The
-//! window moves [`STEP_ENTRIES`] entries at a time, so that the bars stand still most of the time.
+//! Each figure shows up to [`WINDOW`] of the newest entries as bars (the *window*). The window moves
+//! [`STEP_ENTRIES`] entries at a time, so that the bars stand still most of the time.
 //!
 //! Positions are percentages, because the server does not know the width of the figure.
 
-use wiber_api::{log_match::ReferenceLog, view::NodeView, words::as_float};
-use wiber_protocol::status::{Formation, NodeStatus, Role};
+use wiber_api::{log_match::ReferenceLog, stage::status_if_formed, view::NodeView, words::as_float};
+use wiber_protocol::status::NodeStatus;
 
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
 /// a node reports.
 pub const WINDOW: i64 = 60;
-/// The number of entries in a [zoomed](Axis::zoomed) window.
-const ZOOMED_WINDOW: i64 = 12;
-/// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
-pub const STEP_ENTRIES: i64 = 10;
+/// The window of the log figure moves in steps of this number of entries.
+const STEP_ENTRIES: i64 = 10;
 /// The scale ignores a log that is more than this many entries longer than the leader's log. Without a leader, logs are
 /// compared with the longest log of a live node.
 const MAX_ENTRIES_PAST_LEADER: u64 = 20;
@@ -22,46 +20,14 @@ const MAX_ENTRIES_PAST_LEADER: u64 = 20;
 /// A bar of full height stands for at least this many records, so that a single record looks small.
 const MIN_FULL_BAR_RECORDS: u32 = 2;
 
-/// The commit index that a dotted line in the figure shows, and its source.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CommitLine {
-    /// The leader's commit index, which is the commit index of the cluster.
-    Cluster(u64),
-    /// If there is no leader: the highest commit index among the live nodes, with the name of the node that has it.
-    KnownBy(String, u64),
-    /// If no node is live: the highest commit index that any node reported.
-    LastKnown(u64),
-}
-
-impl CommitLine {
-    pub fn index(&self) -> u64 {
-        match self {
-            Self::Cluster(index) | Self::KnownBy(_, index) | Self::LastKnown(index) => *index,
-        }
-    }
-
-    pub fn name(&self) -> String {
-        match self {
-            Self::Cluster(_) => "cluster’s commit".into(),
-            Self::KnownBy(id, _) => format!("commit known to {id}"),
-            Self::LastKnown(_) => "last known commit".into(),
-        }
-    }
-}
-
 /// The horizontal scale that the log figures of all nodes share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Axis {
     /// The log index just before the first entry in the window.
     pub lo: i64,
-    /// The width of the window, in log entries.
-    pub window: i64,
-    /// The index of the oldest entry that any node still stores.
-    pub start: u64,
-    /// The log index of the last entry in the longest log, which is usually the leader's log.
-    pub last: u64,
     pub reference: ReferenceLog,
-    pub commit: Option<CommitLine>,
+    /// The highest commit index that a node has reported.
+    pub commit: Option<u64>,
     /// A log entry with this many records is drawn as a bar of full height.
     pub full_bar_records: u32,
 }
@@ -91,62 +57,23 @@ impl Axis {
             .unwrap_or(0);
         Some(Self {
             lo,
-            window: WINDOW,
-            start: logs()
-                .map(|(_, status)| status.first_log_index)
-                .min()
-                .unwrap_or(0),
-            last,
             reference,
-            commit: commit_line(nodes),
+            commit: logs().map(|(_, status)| status.commit_index).max(),
             full_bar_records: round_up(tallest.max(MIN_FULL_BAR_RECORDS)),
         })
     }
 
-    /// Shrinks the window to `ZOOMED_WINDOW` entries if every log is shorter than that, as in a lesson. The bars then
-    /// become wider.
-    #[must_use]
-    pub fn zoomed(mut self) -> Self {
-        if signed(self.last) < ZOOMED_WINDOW {
-            self.window = ZOOMED_WINDOW;
-        }
-        self
-    }
-
     /// Returns the last log index that the window can show. The log may end before it.
     pub fn last_window_index(&self) -> i64 {
-        self.lo + self.window
+        self.lo + WINDOW
     }
 
     /// Returns the right edge of the bar for the entry `index`, in percent of the window's width. Returns `None` for an
     /// entry before the window.
     pub fn window_x_percent(&self, index: u64) -> Option<f64> {
         let place = signed(index) - self.lo;
-        (place > 0).then(|| percent(place, self.window).min(100.0))
+        (place > 0).then(|| (100.0 * as_float(place) / as_float(WINDOW)).min(100.0))
     }
-
-    /// Returns the position of the entry `index` in the strip for the whole log, in percent.
-    pub fn strip_x_percent(&self, index: u64) -> f64 {
-        let start = signed(self.start);
-        percent(
-            (signed(index) - start).max(0),
-            (self.last_window_index() - start).max(1),
-        )
-        .min(100.0)
-    }
-
-    /// Returns the log indexes that have a tick on the window's scale.
-    pub fn ticks(&self) -> impl Iterator<Item = u64> {
-        let (first, apart) = (self.lo + 1, self.window * STEP_ENTRIES / WINDOW);
-        (0..WINDOW / STEP_ENTRIES).map(move |step| u64::try_from(first + step * apart).unwrap_or(0))
-    }
-}
-
-/// Returns the status of `node` if its cluster has formed. Until then, a node has no log.
-pub fn status_if_formed(node: &NodeView) -> Option<&NodeStatus> {
-    node.status
-        .as_ref()
-        .filter(|status| status.formation == Formation::Formed)
 }
 
 /// Returns the log index just before the first entry that is drawn as a bar. `last` is the last index of the longest
@@ -160,27 +87,6 @@ fn index_before_window(last: u64) -> i64 {
 fn nodes_with_log(nodes: &[NodeView]) -> impl Iterator<Item = (&NodeView, &NodeStatus)> {
     let members = nodes.iter().filter(|node| node.standing.takes_part());
     members.filter_map(|node| Some((node, status_if_formed(node)?)))
-}
-
-fn commit_line(nodes: &[NodeView]) -> Option<CommitLine> {
-    let live = || {
-        nodes_with_log(nodes)
-            .filter(|(node, _)| node.live && !node.deposed)
-            .map(|(_, status)| status)
-    };
-    if let Some(leader) = live()
-        .filter(|status| status.role == Role::Leader)
-        .max_by_key(|status| status.term)
-    {
-        return Some(CommitLine::Cluster(leader.commit_index));
-    }
-    if let Some(knows) = live().max_by_key(|status| status.commit_index) {
-        return Some(CommitLine::KnownBy(knows.id.clone(), knows.commit_index));
-    }
-    nodes_with_log(nodes)
-        .map(|(_, status)| status.commit_index)
-        .max()
-        .map(CommitLine::LastKnown)
 }
 
 /// Rounds `count` up to 1, 2, 5, 10, 20, 50 and so on, so that the scale rarely changes.
@@ -202,13 +108,9 @@ pub fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
-fn percent(part: i64, whole: i64) -> f64 {
-    100.0 * as_float(part) / as_float(whole)
-}
-
 #[cfg(test)]
 mod tests {
-    use wiber_protocol::status::Standing;
+    use wiber_protocol::status::{Formation, Role, Standing};
 
     use super::*;
     use wiber_api::fixture::{at_positions, killed_node, live_node, unstarted_node};
@@ -219,7 +121,6 @@ mod tests {
             .expect("one log");
         assert_eq!((axis.lo, axis.last_window_index()), (-1, 59));
         assert_eq!(axis.window_x_percent(0), Some(100.0 / 60.0));
-        assert_eq!(axis.ticks().next(), Some(0));
     }
 
     #[test]
@@ -244,7 +145,6 @@ mod tests {
         ];
         let axis = Axis::from_nodes(&nodes).expect("logs");
         assert_eq!(axis.window_x_percent(10), None);
-        assert!(axis.strip_x_percent(10) < 3.0);
         assert!((axis.window_x_percent(500).expect("inside") - 51.0 / 0.6).abs() < 1e-9);
     }
 
@@ -256,7 +156,7 @@ mod tests {
         ];
         nodes[1].standing = Standing::NotMember;
         let axis = Axis::from_nodes(&nodes).expect("one log");
-        assert_eq!((axis.last, axis.commit), (100, Some(CommitLine::Cluster(100))));
+        assert_eq!((axis.lo, axis.commit), (49, Some(100)));
     }
 
     #[test]
@@ -265,27 +165,12 @@ mod tests {
             at_positions(live_node("n1", Role::Leader, 9), [100, 100, 100, 100]),
             at_positions(killed_node("n2", false), [900, 900, 900, 900]),
         ];
-        assert_eq!(Axis::from_nodes(&nodes).expect("logs").last, 100);
+        assert_eq!(Axis::from_nodes(&nodes).expect("logs").lo, 49);
         let nodes = [
             at_positions(live_node("n1", Role::Candidate, 9), [100, 100, 100, 100]),
-            at_positions(killed_node("n2", false), [103, 103, 103, 103]),
+            at_positions(killed_node("n2", false), [113, 113, 113, 113]),
         ];
-        assert_eq!(Axis::from_nodes(&nodes).expect("logs").last, 103);
-    }
-
-    #[test]
-    fn the_commit_line_names_its_source() {
-        let n1 = at_positions(live_node("n1", Role::Follower, 7), [5, 5, 9, 9]);
-        let n2 = at_positions(live_node("n2", Role::Leader, 7), [7, 8, 9, 9]);
-        let dead = at_positions(killed_node("n3", false), [6, 6, 6, 6]);
-        let line = |nodes: &[NodeView]| {
-            Axis::from_nodes(nodes)
-                .and_then(|axis| axis.commit)
-                .expect("a line")
-        };
-        assert_eq!(line(&[n1.clone(), n2, dead.clone()]), CommitLine::Cluster(8));
-        assert_eq!(line(&[n1, dead.clone()]), CommitLine::KnownBy("n1".into(), 5));
-        assert_eq!(line(&[dead]), CommitLine::LastKnown(6));
+        assert_eq!(Axis::from_nodes(&nodes).expect("logs").lo, 59);
     }
 
     #[test]

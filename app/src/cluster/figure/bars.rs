@@ -9,10 +9,10 @@ use std::fmt::Write;
 use wiber_api::words::as_float;
 use wiber_protocol::status::NodeStatus;
 
-use super::axis::{Axis, STEP_ENTRIES, signed};
+use super::axis::{Axis, signed};
 
 /// The height of the highest bar, in pixels.
-pub const BAR_HEIGHT: f64 = 40.0;
+pub(super) const BAR_HEIGHT: f64 = 40.0;
 /// The height of the bar of an entry without records, in pixels. It is not zero, so that a leader's first entry and
 /// membership changes are visible.
 const STUB_HEIGHT: f64 = 3.0;
@@ -21,7 +21,7 @@ const GAP: f64 = 0.18;
 
 /// The state of a log entry on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EntryState {
+pub(super) enum EntryState {
     /// Committed and applied to the state machine.
     Applied,
     /// Committed and on this node's disk, not yet applied.
@@ -37,7 +37,7 @@ pub enum EntryState {
 }
 
 impl EntryState {
-    pub const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::Applied,
         Self::Committed,
         Self::CommittedInMemory,
@@ -46,7 +46,7 @@ impl EntryState {
         Self::Doomed,
     ];
 
-    pub fn for_entry(index: u64, status: &NodeStatus) -> Self {
+    pub(super) fn for_entry(index: u64, status: &NodeStatus) -> Self {
         match (index <= status.commit_index, index <= status.flushed_index) {
             (true, true) if index <= status.applied_index => Self::Applied,
             (true, true) => Self::Committed,
@@ -57,7 +57,7 @@ impl EntryState {
     }
 
     /// Returns the CSS class of the bars for entries in this state.
-    pub fn class(self) -> &'static str {
+    pub(super) fn class(self) -> &'static str {
         match self {
             Self::Applied => "bar-applied",
             Self::Committed => "bar-committed",
@@ -69,31 +69,20 @@ impl EntryState {
     }
 }
 
-/// Returns the log index at x = 0 of the SVG paths: `axis.lo`, rounded down to a multiple of 1,000. This keeps the
-/// coordinates small.
-pub fn origin(axis: &Axis) -> i64 {
-    axis.lo.max(0) / 1_000 * 1_000
-}
-
-/// Returns the x coordinate at which the visible part of the log begins.
-pub fn window_start_x(axis: &Axis) -> i64 {
-    axis.lo - origin(axis)
-}
-
-/// Returns one SVG path for each state in [`EntryState::ALL`]. The paths include the bars just before the visible
-/// range, so that these bars can slide out of view when the range moves.
-pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
+/// Returns one SVG path for each state in [`EntryState::ALL`].
+pub(super) fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
     let mut paths = <[String; 6]>::default();
-    let origin = origin(axis);
     let doomed_from = axis
         .reference
         .entries_to_be_replaced(status)
         .map_or(u64::MAX, |entries| entries.first_index);
-    for mark in status.tail.iter().filter(|mark| {
-        signed(mark.index) > axis.lo - STEP_ENTRIES && signed(mark.index) <= axis.last_window_index()
-    }) {
+    for mark in status
+        .tail
+        .iter()
+        .filter(|mark| signed(mark.index) > axis.lo && signed(mark.index) <= axis.last_window_index())
+    {
         let height = height(mark.records, axis.full_bar_records);
-        let left = as_float(signed(mark.index) - 1 - origin) + GAP / 2.0;
+        let left = as_float(signed(mark.index) - 1 - axis.lo) + GAP / 2.0;
         let state = if mark.index >= doomed_from {
             EntryState::Doomed
         } else {
@@ -139,13 +128,13 @@ mod tests {
     }
 
     #[test]
-    fn every_entry_of_the_window_and_of_the_step_before_is_drawn_once() {
-        assert_eq!(bar_counts_by_state([281, 286, 288, 293]), [52, 5, 0, 2, 5, 0]);
+    fn every_entry_of_the_window_is_drawn_once() {
+        assert_eq!(bar_counts_by_state([281, 286, 288, 293]), [42, 5, 0, 2, 5, 0]);
     }
 
     #[test]
     fn a_committed_entry_that_is_not_flushed_here_is_green_and_hollow() {
-        assert_eq!(bar_counts_by_state([280, 286, 284, 286]), [58, 4, 2, 0, 0, 0]);
+        assert_eq!(bar_counts_by_state([280, 286, 284, 286]), [51, 4, 2, 0, 0, 0]);
     }
 
     #[test]
@@ -158,17 +147,5 @@ mod tests {
         assert!((height(0, 50) - STUB_HEIGHT).abs() < f64::EPSILON);
         assert!((height(50, 50) - BAR_HEIGHT).abs() < f64::EPSILON);
         assert!((height(900, 50) - BAR_HEIGHT).abs() < f64::EPSILON);
-    }
-
-    #[test]
-    fn moving_the_window_by_a_step_moves_the_bars_and_not_their_paths() {
-        let before = at_positions(live_node("n1", Role::Leader, 7), [1_299, 1_299, 1_299, 1_299]);
-        let after = at_positions(live_node("n1", Role::Leader, 7), [1_300, 1_300, 1_300, 1_300]);
-        let (a, b) = (
-            Axis::from_nodes(&[before]).expect("a log"),
-            Axis::from_nodes(&[after]).expect("a log"),
-        );
-        assert_eq!(origin(&a), origin(&b));
-        assert_eq!(window_start_x(&b) - window_start_x(&a), 10);
     }
 }

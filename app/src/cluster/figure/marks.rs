@@ -10,7 +10,7 @@ use wiber_protocol::status::{NodeStatus, Role};
 use super::axis::Axis;
 
 /// The labelled positions in a node's log, usually from the lowest log index to the highest.
-pub const POSITIONS: [&str; 4] = ["applied", "commit", "flushed", "last"];
+pub(super) const POSITIONS: [&str; 4] = ["applied", "commit", "flushed", "last"];
 
 /// A label fits to the left of its line if the line's x is at least this value, in percent of the window's width.
 const LEFT_LABEL_MIN_X: f64 = 40.0;
@@ -19,7 +19,7 @@ const RIGHT_LABEL_MAX_X: f64 = 60.0;
 
 /// Whether a label is to the left or to the right of the line that connects it with a log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(super) enum Side {
     /// Left of the line: the text ends at the line.
     End,
     /// Right of the line: the text starts at the line.
@@ -28,7 +28,7 @@ pub enum Side {
 
 /// A label, and the line that leads from it to a position in the log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Mark {
+pub(super) struct Mark {
     /// The names of all positions with this log index, for example "applied and commit". Empty for a line without a
     /// label.
     pub long: String,
@@ -47,7 +47,7 @@ pub struct Mark {
 
 /// Returns the label below the bars for each of the [`POSITIONS`]. If several positions have the same log index, the
 /// first position gets a combined label ("applied and commit") and the rest get `None`.
-pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
+pub(super) fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     let indexes = [
         status.applied_index,
         status.commit_index,
@@ -92,7 +92,7 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
 /// 1. Where the entries begin that the leader is going to replace.
 /// 2. For a non-leader, where the already `replaced` entries began.
 /// 3. For a leader, the match indexes of its followers.
-pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
+pub(super) fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
         status.role != Role::Leader
             && axis

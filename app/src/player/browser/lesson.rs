@@ -6,11 +6,7 @@ use std::time::Duration;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
-use wiber_api::{
-    recording::{Caption, Lesson},
-    sort::sort_by_key,
-    words::{group_digits, join_with_and},
-};
+use wiber_api::recording::{Caption, Lesson};
 
 use super::{
     super::source::Source,
@@ -19,7 +15,7 @@ use super::{
     tape::OpenRecording,
 };
 use crate::{
-    cluster::{facts::ClusterSignals, figure::axis::Axis, overview::TheLog},
+    cluster::{facts::ClusterSignals, overview::TheLog},
     markup::{Markup, markup},
     reactive::{derived, memo},
     timeline,
@@ -56,9 +52,7 @@ pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
             tape.show(frame);
         }
     });
-    tape.provide(Some(Callback::new(move |node: String| {
-        block("held", memo(move || node_messages(&caption.read(), &node)))
-    })));
+    tape.provide(Some(caption));
     let (is_playing, go) = stepper(tape, step, captions);
     let ending = derived(move || match (step.get() == count, caption.read().harm) {
         (_, true) => "harm",
@@ -80,9 +74,7 @@ pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
             memo(move || next_lesson_link(tape.source.next().filter(|_| step.get() == count))),
         ),
     ];
-    let mut facts = ClusterSignals::from_live(tape.live);
-    let axis = facts.axis;
-    facts.axis = memo(move || axis.get().map(Axis::zoomed));
+    let facts = ClusterSignals::from_live(tape.live);
     let page = view! {
         <Title text=format!("Lesson: {title} · Wiber") />
         {block("lesson-lede", memo(move || lede.clone()))}
@@ -204,39 +196,6 @@ fn lede(title: &str, lesson: &Lesson) -> Markup {
         None => markup!("<dt class=kept>Kept here</dt><dd>The nodes run as Wiber ships them.</dd>"),
     };
     markup!("<h1>{title}</h1><dl><dt>The rule</dt><dd>{}</dd>{run}</dl>", lesson.rule; title, run)
-}
-
-/// Lists the client's messages in the log of `node`, and the peers that `node` cannot reach.
-fn node_messages(caption: &Caption, node: &str) -> Markup {
-    let log = caption.logs.iter().find(|log| log.node == node);
-    let messages = log.map_or(&[][..], |log| &log.messages);
-    let cut = log
-        .filter(|log| !log.cut_from.is_empty())
-        .map(|log| join_with_and(&log.cut_from));
-    let cut = cut
-        .map(|others| markup!("<p class=\"small alarm\">Cut off from {}</p>", others))
-        .unwrap_or_default();
-    if messages.is_empty() {
-        return markup!("<p class=\"small q\">None of the client’s messages.</p>{cut}"; cut);
-    }
-    // Give each log index one column, so that the copies of an entry line up across the nodes.
-    let all = caption.logs.iter().flat_map(|log| &log.messages);
-    let mut indexes: Vec<u64> = all.map(|message| message.index).collect();
-    sort_by_key(&mut indexes, |index| *index);
-    indexes.dedup();
-    let items = messages.iter().map(|message| {
-        let column = 1 + indexes.partition_point(|index| *index < message.index);
-        let (class, state) = match (message.skipped, message.on_disk) {
-            (true, _) => ("skipped", "duplicate"),
-            (false, true) => ("on-disk", "on disk"),
-            (false, false) => ("in-memory", "memory only"),
-        };
-        markup!(
-            "<li class=\"{class}\" style=\"grid-column:{column}\"><b>{}</b> <span>entry {}</span> <span>{state}</span></li>",
-            message.label, group_digits(message.index); class, column, state
-        )
-    });
-    markup!("<ul aria-label=\"Messages on {node}\">{}</ul>{cut}", items.collect::<Markup>(); node, cut)
 }
 
 fn client_answers(caption: &Caption) -> Markup {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use leptos::{prelude::*, task::spawn_local};
 use wiber_api::{
     invariants::InvariantsReport,
-    recording::{Cursor, Recording},
+    recording::{Caption, Cursor, Recording},
+    stage::Picture,
 };
 
 use super::super::source::Source;
@@ -72,12 +73,22 @@ impl OpenRecording {
     }
 
     /// Provides this recording as a context, so that the caller's child components show it instead of the live cluster.
-    pub(super) fn provide(self, row_note: Option<Callback<String, AnyView>>) {
+    pub(super) fn provide(self, caption: Option<Memo<Caption>>) {
+        let complete = Callback::new(move |mut picture: Picture| {
+            match caption {
+                Some(caption) => picture.add_lesson(&caption.read()),
+                None => {
+                    self.live.trace_mark();
+                    self.live.with_trace(|trace| picture.add_topics(trace));
+                }
+            }
+            picture
+        });
         provide_context(self.live);
         provide_context(RecordingContext {
             query: StoredValue::new(self.source.query()),
             is_intact: self.is_intact(),
-            row_note,
+            complete,
         });
     }
 

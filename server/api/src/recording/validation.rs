@@ -203,8 +203,16 @@ fn is_valid_caption(caption: &Caption) -> bool {
 fn is_valid_story(story: &ElectionStory) -> bool {
     are_valid_times_us(&[story.result.at_us, story.silence_us, story.took_us])
         && (1..=MAX_LIST_ITEMS).contains(&story.steps.len())
+        && story.logs.len().max(story.unflushed.len()) <= MAX_LIST_ITEMS
+        && story.logs.iter().all(|log| are_valid_counts(&[log.last_index]))
         && (story.steps.iter()).all(|step| {
-            are_valid_times_us(&[step.at_us]) && step.nodes.len().max(step.arrows.len()) <= MAX_LIST_ITEMS
+            are_valid_times_us(&[step.at_us])
+                && step.nodes.len() <= MAX_NODES
+                && are_distinct(&step.nodes.iter().map(|node| &node.id).collect::<Vec<_>>())
+                && step.nodes.iter().all(|node| is_valid_name(&node.id))
+                && is_valid_name(&step.speech)
+                && step.arrows.len() <= MAX_LIST_ITEMS
+                && (step.nodes.iter()).all(|node| are_valid_counts(&[node.last_index.unwrap_or(0)]))
         })
 }
 

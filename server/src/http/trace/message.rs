@@ -63,13 +63,7 @@ pub(super) async fn follow(
             // restricted to some topics.
             Ok(None) | Err(_) => continue,
         };
-        let subject = TracedMessage {
-            place: message.place.clone(),
-            node: message.node.clone(),
-            index: message.log_index,
-            lamport: message.lamport,
-            received_us: message.received_us,
-        };
+        let subject = TracedMessage::from(&message);
         let (way, nearest) = search(move || trace().trace_message(&subject)).await?;
         return Ok(Json(MessageTrace {
             message: Some(message),
@@ -81,7 +75,7 @@ pub(super) async fn follow(
 }
 
 /// Reads the record with a local read, so that following a message also works without a majority.
-async fn read(
+pub(super) async fn read(
     gateway: &GatewayState,
     topic: String,
     offset: Option<u64>,

@@ -1,6 +1,6 @@
 use wiber_protocol::event::{
     Ballot,
-    EventKind::{Append, Commit, Fault, Role},
+    EventKind::{Append, Commit, Fault, Flush, Role},
     RpcKind::{PreVote, Transfer, Vote},
 };
 
@@ -183,4 +183,25 @@ fn a_voter_without_a_sign_of_life_does_not_hide_the_wait_for_a_majority() {
     }
     let labels = labels(&election_story(&script, 3, &[(1, "n3"), (2, "n2")]));
     assert!(labels.starts_with("before, no majority, started"), "{labels}");
+}
+
+#[test]
+fn the_replay_shows_the_first_entry_on_disk_only_where_it_was_flushed_before_its_commit() {
+    let mut script = won_election_script();
+    add_vote_rpc(&mut script, Vote, ["n2", "n1"], 274_000, (false, 2, 9));
+    add_vote_rpc(&mut script, Vote, ["n2", "n4"], 274_000, (true, 2, 7));
+    script.add("n4", 276_000, Append);
+    for (node, at_us) in [("n2", 277_000), ("n4", 278_000), ("n3", 290_000)] {
+        script.add(node, at_us, Flush);
+    }
+    let steps = wiber_api::stage::election_steps(&election_story(&script, 4, N2_WINS), &[]);
+    let is_on_disk = |row: &wiber_api::stage::PictureRow| {
+        let mut cells = row.slots.iter().flatten();
+        cells.find_map(|cell| ((cell.index, cell.term) == (8, 2)).then_some(cell.is_on_disk))
+    };
+    let rows = &steps.last().unwrap().picture.rows;
+    assert_eq!(
+        rows.iter().map(is_on_disk).collect::<Vec<_>>(),
+        [None, Some(true), Some(false), Some(true)]
+    );
 }

@@ -48,7 +48,7 @@ pub(super) fn has_record(event: &TraceEvent, lamport: u64) -> bool {
         .is_some_and(|[first, last]| (first..=last).contains(&lamport))
 }
 
-pub(super) fn is_acknowledgement(event: &TraceEvent) -> bool {
+pub(in crate::trace) fn is_acknowledgement(event: &TraceEvent) -> bool {
     event.kind == EventKind::Deliver && event.log_index.is_none()
 }
 

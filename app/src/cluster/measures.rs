@@ -1,0 +1,77 @@
+//! A node's clock, disk, round trips and log positions. Its row shows them on request.
+
+use leptos::prelude::*;
+use wiber_api::{
+    view::{NodeView, round_trip_ms},
+    words::{NBSP, as_float, bytes, clock_difference, error_bound, group_digits, millis, offset_and_bound},
+};
+use wiber_protocol::status::{ClockState, ClockStatus, NodeStatus, PeerStatus};
+
+use super::figure::positions_text;
+use crate::{
+    past::href_unless_recording,
+    prefix::prefixed,
+    reactive::memo,
+    ui::glossary::{Word, explained},
+};
+
+pub(super) fn measures(node: Memo<NodeView>) -> AnyView {
+    let value = move |of: fn(&NodeStatus) -> String| {
+        memo(move || node.read().live_status().map_or("–".to_owned(), of))
+    };
+    let fact = |word, name: &str, value: AnyView| {
+        view! { <div><dt>{explained(word, name)}</dt><dd>{value}</dd></div> }.into_any()
+    };
+    let clock = view! { <a href=href_unless_recording(prefixed("/time"))>{value(|status| clock_text(&status.clock))}</a> };
+    let facts = vec![
+        fact(
+            Word::Lamport,
+            "Lamport time",
+            value(|status| group_digits(status.clock.lamport)).into_any(),
+        ),
+        fact(Word::ClusterTime, "clock", clock.into_any()),
+        fact(Word::Percentile, "flush", value(flush_text).into_any()),
+        fact(Word::Phi, "round trip and φ", value(peers_text).into_any()),
+        fact(
+            Word::Applied,
+            "positions",
+            value(|status| format!("{} · {}", positions_text(status), bytes(status.storage.bytes)))
+                .into_any(),
+        ),
+    ];
+    view! { <dl class="measures small">{facts}</dl> }.into_any()
+}
+
+/// Formats the offset of a clock from cluster time, with its error bound.
+pub(super) fn clock_text(clock: &ClockStatus) -> String {
+    match clock.offset_ms.zip(clock.error_bound_ms) {
+        Some((ms, bound_ms)) if ms.abs() >= 1_000.0 => {
+            let sign = if ms < 0.0 { '−' } else { '+' };
+            format!("{sign}{} {}", clock_difference(ms), error_bound(bound_ms))
+        }
+        Some((ms, bound_ms)) if clock.state == ClockState::Synchronised => offset_and_bound(ms, bound_ms),
+        _ => "not synchronised".to_owned(),
+    }
+}
+
+fn flush_text(status: &NodeStatus) -> String {
+    let times = status.storage.fsync_p50_us.zip(status.storage.fsync_p99_us);
+    let ms = |us| millis(as_float(us) / 1_000.0);
+    times.map_or("none yet".to_owned(), |(usual, slow)| {
+        format!("{} to {}{NBSP}ms", ms(usual), ms(slow))
+    })
+}
+
+fn peers_text(status: &NodeStatus) -> String {
+    let text = |peer: &PeerStatus| match (round_trip_ms(status, peer), peer.suspicion) {
+        _ if !peer.connected => format!("{}: no connection", peer.id),
+        (Some(ms), Some(phi)) => format!("{}: {}{NBSP}ms, φ{NBSP}{:.1}", peer.id, millis(ms), phi.abs()),
+        _ => format!("{}: not measured", peer.id),
+    };
+    let texts: Vec<_> = status.peers.iter().map(text).collect();
+    if texts.is_empty() {
+        "no peers".to_owned()
+    } else {
+        texts.join(" · ")
+    }
+}

@@ -1,0 +1,236 @@
+//! Replays a stretch of the past, one trace event at a time.
+//!
+//! The recorded frames say when a process ended or a fault began, but they skip whole elections and commits. The trace
+//! has these. So before each frame, the events that it covers are played on the previous frame, each after its causes.
+
+mod nodes;
+mod order;
+#[cfg(test)]
+mod tests;
+mod texts;
+
+use wiber_api::{
+    goals::SuspicionSample,
+    stage::{Picture, Replay, ReplayStep, SUSPICION_THRESHOLD, Suspicion},
+    view::NodeView,
+};
+use wiber_protocol::event::{EventKind, TraceEvent};
+
+use self::{order::CausalOrder, texts::Telling};
+use super::{TraceExcerpt, message::TracedMessage};
+
+/// A longer replay ends after this many steps.
+const MAX_STEPS: usize = 150;
+/// A suspicion gets a step each time that it has risen by this much.
+const PHI_STEP: f64 = 1.2;
+
+/// The nodes at a recorded moment, which is in cluster time.
+pub(crate) struct RecordedNodes {
+    pub(crate) at_us: i64,
+    pub(crate) nodes: Vec<NodeView>,
+}
+
+/// What a replay is about.
+pub(crate) enum Subject {
+    Message(TracedMessage),
+    /// All that happened since `began_us`, in cluster time.
+    Scene {
+        began_us: i64,
+        suspicions: Vec<SuspicionSample>,
+    },
+}
+
+struct Teller<'a> {
+    nodes: Vec<NodeView>,
+    /// For a message: the events of its way, and the index of its entry.
+    way: Option<(Vec<&'a TraceEvent>, u64)>,
+    began_us: i64,
+    /// The suspicions that were measured more often than the nodes report, with their times.
+    suspicions: Vec<(i64, &'a SuspicionSample)>,
+    told_phi: f64,
+    steps: Vec<ReplayStep>,
+    /// The newest step's words and the nodes that it is about. The same event on another node joins that step.
+    newest: Option<(Telling, Vec<String>)>,
+    /// The number of steps up to the last one of the message's way.
+    steps_of_way: usize,
+    is_cut_short: bool,
+}
+
+impl TraceExcerpt {
+    /// `frames` must begin before the subject.
+    pub(crate) fn replay(
+        &self,
+        subject: &Subject,
+        mut frames: impl Iterator<Item = RecordedNodes>,
+    ) -> Replay {
+        let (events, Some(first)) = (self.events(), frames.next()) else {
+            return Replay::default();
+        };
+        let (way, began_us, samples) = match subject {
+            Subject::Message(message) => (
+                Some((self.way_of(&events, message), message.index)),
+                message.received_us,
+                &[][..],
+            ),
+            Subject::Scene { began_us, suspicions } => (None, *began_us, &suspicions[..]),
+        };
+        let mut order = CausalOrder::after(&first.nodes, &events);
+        let mut samples = samples
+            .iter()
+            .map(|sample| (began_us + sample.at_us, sample))
+            .peekable();
+        let mut teller = Teller {
+            nodes: first.nodes,
+            way,
+            began_us,
+            suspicions: Vec::new(),
+            told_phi: 0.0,
+            steps: Vec::new(),
+            newest: None,
+            steps_of_way: 0,
+            is_cut_short: false,
+        };
+        for frame in frames {
+            for event in order.take_covered_by(&frame.nodes) {
+                while let Some((at_us, sample)) = samples.next_if(|(at_us, _)| *at_us < event.corrected_us) {
+                    teller.suspect(at_us, sample);
+                }
+                teller.play(event);
+            }
+            while let Some((at_us, sample)) = samples.next_if(|(at_us, _)| *at_us < frame.at_us) {
+                teller.suspect(at_us, sample);
+            }
+            teller.advance_to(frame);
+        }
+        for event in order.take_rest() {
+            teller.play(event);
+        }
+        teller.finish()
+    }
+}
+
+impl<'a> Teller<'a> {
+    fn play(&mut self, event: &TraceEvent) {
+        let role = nodes::apply(&mut self.nodes, event);
+        let is_of_way =
+            (self.way.as_ref()).is_some_and(|(way, _)| way.iter().any(|own| std::ptr::eq(*own, event)));
+        let telling = match &self.way {
+            Some((_, index)) if is_of_way => texts::of_message(event, *index, role),
+            Some(_) => texts::of_role(event).filter(|_| !self.steps.is_empty()),
+            None => texts::of_scene(event, role).filter(|_| event.corrected_us >= self.began_us),
+        };
+        match telling {
+            Some(telling) => self.tell(event.corrected_us, &event.node, telling),
+            // A later event must not join the newest step, whose picture would then show this change too early.
+            None if matches!(event.kind, EventKind::Append | EventKind::Commit) => self.newest = None,
+            None => {}
+        }
+        if is_of_way {
+            self.steps_of_way = self.steps.len();
+        }
+    }
+
+    fn advance_to(&mut self, frame: RecordedNodes) {
+        let changes = texts::of_changes(&self.nodes, &frame.nodes);
+        self.nodes = nodes::merge(&self.nodes, frame.nodes);
+        let has_begun = self
+            .way
+            .as_ref()
+            .map_or(frame.at_us >= self.began_us, |_| !self.steps.is_empty());
+        for (node, telling) in changes.into_iter().filter(|_| has_begun) {
+            self.tell(frame.at_us, &node, telling);
+        }
+    }
+
+    fn suspect(&mut self, at_us: i64, sample: &'a SuspicionSample) {
+        self.suspicions.push((at_us, sample));
+        let next_phi = (self.told_phi + PHI_STEP).min(SUSPICION_THRESHOLD);
+        if self.told_phi < SUSPICION_THRESHOLD && sample.phi >= next_phi {
+            self.told_phi = sample.phi;
+            self.tell(at_us, &sample.node, texts::of_suspicion(sample));
+        }
+    }
+
+    fn picture(&mut self) -> Picture {
+        nodes::mark_deposed(&mut self.nodes);
+        let index = self.way.as_ref().map(|(_, index)| *index);
+        let mut picture = Picture::of_nodes(&self.nodes, index);
+        for (row, node) in picture.rows.iter_mut().zip(&self.nodes) {
+            let reported_us = node
+                .status
+                .as_ref()
+                .map_or(0, |status| status.clock.cluster_us.unwrap_or(status.at_us));
+            let newest = self
+                .suspicions
+                .iter()
+                .rfind(|(_, sample)| sample.node == row.node);
+            if let Some((_, sample)) = newest.filter(|(at_us, _)| {
+                *at_us > reported_us && self.told_phi > 0.0 && self.nodes.iter().any(|node| node.frozen)
+            }) {
+                row.suspicion = Some(Suspicion {
+                    peer: sample.peer.clone(),
+                    phi: sample.phi,
+                });
+            }
+        }
+        picture.hops.clear();
+        picture
+    }
+
+    fn tell(&mut self, at_us: i64, node: &str, telling: Telling) {
+        if self.steps.len() >= MAX_STEPS {
+            self.is_cut_short = true;
+            return;
+        }
+        let mut picture = self.picture();
+        let mut at_us = self.steps.last().map_or(at_us, |step| step.at_us.max(at_us));
+        let mut who = Vec::new();
+        if let Some((_, earlier)) = self.newest.take().filter(|(newest, _)| newest.is_like(&telling))
+            && let Some(step) = self.steps.pop()
+        {
+            (at_us, picture.hops, who) = (step.at_us, step.picture.hops, earlier);
+        }
+        let name = telling.varying_name(node);
+        if !who.contains(&name) {
+            who.push(name);
+        }
+        picture.hops.extend(telling.hop.clone());
+        self.steps.push(ReplayStep {
+            at_us,
+            sentence: telling.sentence(&who),
+            explanation: telling.explanation.to_owned(),
+            picture,
+        });
+        self.newest = Some((telling, who));
+    }
+
+    fn finish(mut self) -> Replay {
+        if let Some((way, index)) = &self.way {
+            self.steps.truncate(self.steps_of_way);
+            // A later leader's append can include the entry, and then names its own term.
+            let appends = way.iter().filter(|event| event.kind == EventKind::Append);
+            let term = appends.map(|event| event.term).min();
+            for cell in self.steps.iter_mut().flat_map(|step| step.picture.cells_mut()) {
+                cell.is_marked = (cell.index, Some(cell.term)) == (*index, term);
+            }
+        }
+        if let Some(last) = self
+            .steps
+            .last()
+            .filter(|_| self.is_cut_short && self.steps.len() == MAX_STEPS)
+        {
+            self.steps.push(ReplayStep {
+                at_us: last.at_us,
+                sentence: "The replay ends here, but more happened.".to_owned(),
+                explanation: "The cluster was too busy for every event to get a step. Rewind shows the rest."
+                    .to_owned(),
+                picture: last.picture.clone(),
+            });
+        }
+        let first_us = self.steps.first().map_or(0, |step| step.at_us);
+        for step in &mut self.steps {
+            step.at_us -= first_us;
+        }
+        Replay { steps: self.steps }
+    }
+}

@@ -1,0 +1,55 @@
+use wiber_api::{
+    fixture::{at_positions, live_node},
+    stage::Fate,
+};
+use wiber_protocol::{event::RpcKind, status::Role};
+
+use super::*;
+use crate::trace::script::TraceScript;
+
+fn frame(last: u64, lamport: u64) -> RecordedNodes {
+    let nodes = [("n1", Role::Leader), ("n2", Role::Follower)].map(|(id, role)| {
+        let mut node = at_positions(live_node(id, role, 2), [last; 4]);
+        node.status.as_mut().unwrap().clock.lamport = lamport;
+        node
+    });
+    RecordedNodes {
+        at_us: lamport.cast_signed(),
+        nodes: nodes.into(),
+    }
+}
+
+#[test]
+fn a_commit_between_two_frames_is_played_in_causal_order_whatever_a_clock_says() {
+    let mut script = TraceScript::default();
+    script.add("n1", 100, EventKind::Append);
+    script.rpc(RpcKind::Append, ["n1", "n2"], &[110, 120, 150, 160]);
+    script.add("n2", 130, EventKind::Append);
+    script.add("n2", 140, EventKind::Flush);
+    script.add("n1", 115, EventKind::Flush);
+    script.add("n1", 170, EventKind::Commit);
+    for event in &mut script.events {
+        (event.first_index, event.log_index) = (Some(4), Some(4));
+    }
+    for skew_us in [-5_000, 10_000] {
+        script.skew("n2", skew_us);
+        let scene = Subject::Scene {
+            began_us: -10_000,
+            suspicions: Vec::new(),
+        };
+        let frames = [frame(3, 1), frame(4, 200)].into_iter();
+        let steps = script.excerpt(2, &[(2, "n1")]).replay(&scene, frames).steps;
+        let told = |step: &ReplayStep| {
+            let copies = step.picture.cells().filter(|cell| cell.index == 4);
+            let copies: Vec<_> = copies.map(|cell| (cell.fate, cell.is_on_disk)).collect();
+            (step.sentence.clone(), copies)
+        };
+        assert_eq!(
+            steps.iter().map(told).collect::<Vec<_>>(),
+            [
+                ("n1 sends entry 4 to n2.".to_owned(), vec![(Fate::Open, false)]),
+                ("n1 commits entry 4.".to_owned(), vec![(Fate::Committed, true); 2]),
+            ]
+        );
+    }
+}
