@@ -83,9 +83,14 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
         };
         story.with(|story| {
             format!(
-                "The election of {} took {}.{now}",
+                "The election of {} took {}{}.{now}",
                 live.time_of_day(story.result.at_us / 1_000),
                 duration_from_us(story.took_us),
+                if story.silence_us > 0 {
+                    ", from the old leader’s last sign of life"
+                } else {
+                    ""
+                },
             )
         })
     });

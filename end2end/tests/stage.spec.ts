@@ -28,7 +28,9 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
 
   await page.getByRole('link', { name: 'my message' }).press('Enter');
   await expect(replay(page)).toContainText(/step [2-9] of/);
-  await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeVisible();
+  await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeFocused();
+  await page.keyboard.press('ArrowLeft');
+  await expect(page.getByRole('button', { name: 'Play', exact: true })).toBeFocused();
   await dashboard.open('/timeline/message?topic=lobby&offset=1');
   const steps = await stepsOf(page);
   const story = `adds it to its log.*\\[in memory\\].*${leader} sends entry \\d+ to .*on disk.*\\[.*on \\d of 3.*commits.*publisher OK`;
@@ -38,6 +40,7 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
   await expectGoodLooks(page, 'stage-message-replay');
 
   await replay(page).getByRole('link', { name: 'Back to now' }).click();
+  await expect(page.getByRole('link', { name: 'my message' })).toBeVisible();
   await dashboard.act(leader, 'kill');
   await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((id) => id !== leader) });
   await page.getByRole('link', { name: 'this election' }).click();
@@ -132,7 +135,7 @@ test('the scene of detection is seen again, with φ rising to its threshold', { 
   await dashboard.open('/goals?scene=detection&step=1');
   const steps = await stepsOf(page);
   expect(steps.join('\n')).toMatch(new RegExp(`${leader} is frozen.*nothing from ${leader}: φ is.*asks for votes.*votes for.*leads term.*runs again`, 's'));
-  const levels = steps.flatMap((step) => step.match(/φ is ([\d.]+)/)?.slice(1).map(Number) ?? []);
+  const levels = steps.flatMap((step) => step.match(/φ is (\d+\.\d)/)?.slice(1).map(Number) ?? []);
   expect(levels).toEqual(levels.toSorted((one, other) => one - other));
   await dashboard.open(`/goals?scene=detection&step=${steps.findIndex((step) => step.includes('φ is')) + 1}`);
   await expect(page.locator('.row-notes').filter({ hasText: `φ ${levels[0]!.toFixed(1)}` }).first()).toBeVisible();

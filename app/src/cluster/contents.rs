@@ -21,12 +21,13 @@ use crate::{
 /// The page remembers this many entries, so that those of a node that no longer answers keep their words.
 const ENTRIES_KEPT: usize = 64;
 
-/// Returns the picture of `read` with the contents of its cells. Asks the nodes only while `is_wanted`.
-pub fn with_contents(is_wanted: Memo<bool>, read: Memo<Picture>) -> Memo<Picture> {
+/// Returns the picture of `read` with the contents of its cells. A picture of the present has `is_wanted`, and the nodes
+/// are asked only while that holds.
+pub fn with_contents(is_wanted: Option<Memo<bool>>, read: Memo<Picture>) -> Memo<Picture> {
     if let Some(past) = use_recording() {
         return memo(move || past.complete.run(read.get()));
     }
-    let (entries, conversation) = (known_entries(is_wanted), use_context::<OpenConversation>());
+    let (entries, conversation) = (known_entries(is_wanted, read), use_context::<OpenConversation>());
     let picture = memo(move || {
         let mut picture = read.get();
         describe(&mut picture, &entries.read(), conversation);
@@ -35,16 +36,27 @@ pub fn with_contents(is_wanted: Memo<bool>, read: Memo<Picture>) -> Memo<Picture
     conversation.map_or(picture, |_| pausable_memo(use_live(), move || picture.get()))
 }
 
-fn known_entries(is_wanted: Memo<bool>) -> Memo<Vec<EntrySummary>> {
+fn known_entries(is_wanted: Option<Memo<bool>>, picture: Memo<Picture>) -> Memo<Vec<EntrySummary>> {
     let live = use_live();
     let ends = memo(move || {
         let end = |node: &NodeView| {
-            let status = node.live_status().filter(|_| is_wanted.get())?;
+            let status = node
+                .live_status()
+                .filter(|_| is_wanted.is_some_and(|wanted| wanted.get()))?;
             Some((status.cluster_id, *status.tail.last()?))
         };
         live.nodes().iter().filter_map(end).collect::<Vec<_>>()
     });
-    let path = memo(move || text_if(!ends.read().is_empty(), "/api/entries"));
+    let path = memo(move || {
+        if is_wanted.is_some() {
+            return text_if(!ends.read().is_empty(), "/api/entries");
+        }
+        // An answer has six entries to each side of the index, so it serves several steps.
+        let newest = picture.read().cells().map(|cell| cell.index).max();
+        newest.map_or(String::new(), |index| {
+            format!("/api/entries?index={}", index / 4 * 4)
+        })
+    });
     let loaded = load::<NewestEntries>(Refresh::Never, move || path.get());
     // A reload would discard the answer that is under way. It then waits for the next second.
     Effect::new(move |asked: Option<Vec<_>>| {

@@ -49,7 +49,7 @@ pub fn titled_stage(facts: ClusterSignals, picked: Option<Picked>, href: fn(&str
         picture.hops.retain(|hop| hop.is_ballot || !is_busy.get());
         picture
     });
-    let picture = with_contents(memo(move || !is_busy.get()), reported);
+    let picture = with_contents(Some(memo(move || !is_busy.get())), reported);
     let travelled = Memo::new(move |before: Option<&(Picture, Markup)>| {
         let (now, before) = (reported.get(), before.cloned().unwrap_or_default());
         let hops = now.arrivals_since(&before.0);
@@ -139,7 +139,14 @@ pub fn Lede(facts: ClusterSignals) -> impl IntoView {
             "These nodes break a rule, so Wiber’s guarantees do not hold.".to_owned()
         }
         (Some(_), _) if facts.summary.read().running.is_empty() => "No node ran at this moment.".to_owned(),
-        (_, explanation) => explanation,
+        // Nobody can follow advice about the past.
+        (Some(_), explanation) => {
+            let sentences = explanation.split_inclusive(". ");
+            sentences
+                .filter(|sentence| !sentence.contains("regain a majority"))
+                .collect()
+        }
+        (None, explanation) => explanation,
     });
     let spoken = memo(move || headline.with(Headline::plain_text));
     view! {

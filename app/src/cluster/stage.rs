@@ -102,7 +102,7 @@ fn row(picture: Memo<Picture>, parts: RowParts, id: String) -> AnyView {
 
 fn remark(row: &PictureRow) -> Markup {
     let gauge = row.suspicion.as_ref().map(|Suspicion { peer, phi }| {
-        let (class, verb) = if *phi < SUSPICION_THRESHOLD { ("candidate", "doubts") } else { ("alarm", "suspects") };
+        let (class, verb) = if *phi < SUSPICION_THRESHOLD { ("candidate", "watches") } else { ("alarm", "suspects") };
         let share = (100.0 * phi / SUSPICION_THRESHOLD).min(100.0);
         markup!(
             r#"<b class="{class}">{verb} {peer}<i class="gauge" title="full at the threshold, φ 8" style="--x:{share:.0}%"></i>φ {phi:.1}</b>"#;

@@ -1,4 +1,4 @@
-//! Keeps the draft, and unconfirmed and refused messages, in the browser's session storage. When the conversation is opened again or the page is
+//! Keeps the name, the draft, and unconfirmed and refused messages, in the browser's session storage. When the conversation is opened again or the page is
 //! reloaded, the unconfirmed ones are sent again with the same ids.
 
 use leptos::prelude::*;
@@ -16,6 +16,9 @@ pub(super) fn persist_outbox(context: Context) -> bool {
     let key = storage_key(context);
     let kept = load_unconfirmed(&key);
     persist_draft(context, format!("draft of {key}"));
+    if context.seat.is_none() {
+        persist_name(context.sender, format!("name in {key}"));
+    }
     warn_before_closing();
     if !kept.is_empty() {
         context.transcript.update(|transcript| transcript.restore(kept));
@@ -23,6 +26,19 @@ pub(super) fn persist_outbox(context: Context) -> bool {
     let unconfirmed = Memo::new(move |_| context.transcript.with(Transcript::unconfirmed));
     Effect::new(move |_| save(&key, &unconfirmed.read()));
     context.transcript.with_untracked(Transcript::has_unsent)
+}
+
+fn persist_name(name: RwSignal<String>, key: String) {
+    Effect::new(move |before: Option<()>| {
+        if before.is_none() && name.read_untracked().is_empty() {
+            name.set(
+                storage()
+                    .and_then(|storage| storage.get_item(&key).ok()?)
+                    .unwrap_or_default(),
+            );
+        }
+        set_storage_item(&key, &name.read());
+    });
 }
 
 fn persist_draft(Context { draft, seat, .. }: Context, key: String) {

@@ -27,7 +27,7 @@ use crate::{
 /// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
 const SHOWN_CHARS: usize = 5_000;
 
-/// The delivery progress of a message that this page sends. The page draws the progress as up to three filled squares.
+/// The delivery progress of a message that this page sends. The page draws the progress as up to three filled arrows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendProgress {
     /// Not sent yet.
@@ -42,7 +42,7 @@ pub enum SendProgress {
 }
 
 impl SendProgress {
-    fn filled_squares(self) -> u8 {
+    fn filled_arrows(self) -> u8 {
         match self {
             Self::Written | Self::Refused => 0,
             Self::Sent => 1,
@@ -171,7 +171,7 @@ pub fn stored_status(stored: &StoredMessage) -> StatusText {
         step: stored.own.is_some().then_some(SendProgress::Delivered),
         words,
         why: String::new(),
-        place: position_text(Some(stored.view.offset), Some(stored.view.logical_time)),
+        place: position_text(Some(stored.view.offset), None),
         alarm: false,
     }
 }
@@ -242,10 +242,8 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, mark
     let (offset, href) = (view.offset, pages::message(convo, view.offset));
     let rel = link_rel(&href);
     let (lamport, words) = (view.logical_time, text_if(seat.is_none(), status.words));
-    let place = derived(move || match seat {
-        Some(_) => format!("Lamport{NBSP}{}", marks.numbering.read().text(lamport)),
-        None => status.place.clone(),
-    });
+    let before = text_if(seat.is_none(), status.place + ", ");
+    let place = derived(move || format!("{before}Lamport{NBSP}{}", marks.numbering.read().text(lamport)));
     let about = format!(
         "Follow this message through the cluster. Its Lamport time is {}. That time orders events, and is no position in the log. It jumps when a node restarts.",
         group_digits(lamport)
@@ -282,7 +280,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, mark
             <span class="from" dir="auto" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
             <span class="text" dir="auto">{body(view, message)}</span>
             <span class="state">
-                {status.step.filter(|_| seat.is_none()).map(progress_squares)}
+                {status.step.filter(|_| seat.is_none()).map(progress_arrows)}
                 <a class="place" title=about href=href rel=rel>{place}</a>
                 {delete}
                 <span class="how">
@@ -291,7 +289,7 @@ fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context, mark
                     </time>
                     {receipt}
                     {(!words.is_empty())
-                        .then(|| view! { <span title="on the disks of a majority">{words}</span> })}
+                        .then(|| view! { <span title="On the disks of a majority. The time runs from this page’s first attempt to the answer.">{words}</span> })}
                 </span>
             </span>
         </li>
@@ -328,7 +326,7 @@ fn outgoing_view(
             <span class="from" dir="auto" class:vh=seat.is_some()>{outgoing.sender}</span>
             <span class="text" dir="auto">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
             <span class="state" class:alarm=status.alarm>
-                {status.step.map(progress_squares)}
+                {status.step.map(progress_arrows)}
                 {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}
                 <span class="how">{pending}{status.words}</span>
                 {(!status.why.is_empty())
@@ -347,12 +345,12 @@ fn outgoing_view(
     .into_any()
 }
 
-/// Draws the delivery progress as three squares. The text beside them gives the same information.
-fn progress_squares(step: SendProgress) -> impl IntoView {
-    let filled = step.filled_squares();
+/// Draws the delivery progress as three arrows. The text beside them gives the same information.
+fn progress_arrows(step: SendProgress) -> impl IntoView {
+    let filled = step.filled_arrows();
     let path = |from: u8, to: u8| {
-        let squares = (from..to).map(|place| format!("M{} 1h6v8h-6z", 1 + place * 9));
-        squares.collect::<Vec<_>>().concat()
+        let arrows = (from..to).map(|place| format!("M{} 1h3l4 4l-4 4h-3l4-4z", 1 + place * 9));
+        arrows.collect::<Vec<_>>().concat()
     };
     view! {
         <svg class=format!("steps {}", step.name()) viewBox="0 0 27 10" width="27" height="10" aria-hidden="true">

@@ -20,14 +20,8 @@ pub(super) struct Marks {
 impl Marks {
     pub(super) fn new(Context { transcript, seat, .. }: Context) -> Self {
         let numbering = memo(move || {
-            let times = seat.map(|_| {
-                transcript
-                    .read()
-                    .stored()
-                    .map(|view| view.logical_time)
-                    .collect::<Vec<_>>()
-            });
-            Numbering::with_jumps_from(PAUSE_TICKS, times.unwrap_or_default())
+            let transcript = transcript.read();
+            Numbering::with_jumps_from(PAUSE_TICKS, transcript.stored().map(|view| view.logical_time))
         });
         let first_unread = memo(move || {
             let (read, person) = (seat?.unread_after.get()?, seat?.person.read_value());

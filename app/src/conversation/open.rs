@@ -39,10 +39,10 @@ impl OpenConversation {
 
     /// Returns the oldest message that this page is still sending, or else the newest one that it has sent.
     pub fn newest_sent(self) -> Option<KnownMessage> {
-        self.0
-            .get()?
-            .transcript
-            .try_with(|transcript| transcript.message(transcript.current_own_id()?))?
+        let context = self.0.get()?;
+        let name = context.sender.try_get()?;
+        (context.transcript)
+            .try_with(|transcript| transcript.message(transcript.current_own_id(name.trim())?))?
     }
 
     /// Puts `text` into the message box, unless the user has written something there.

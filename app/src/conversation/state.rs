@@ -407,20 +407,15 @@ impl Transcript {
         own.map(|stored| stored.view.offset).chain(acknowledged).max()
     }
 
-    pub(super) fn current_own_id(&self) -> Option<&str> {
+    /// After a reload, the page knows its stored messages only by the sender's `name`.
+    pub(super) fn current_own_id(&self, name: &str) -> Option<&str> {
+        let is_own = |StoredMessage { view, own }: &&StoredMessage| {
+            own.is_some() || split_sender(&view.text, &view.topic, view.sender.as_deref()).0 == Some(name)
+        };
         let sending = self.outbox.iter().find(|outgoing| !outgoing.delivery.is_final());
         let confirmed =
             (self.outbox.iter()).rfind(|outgoing| matches!(outgoing.delivery, Delivery::Acknowledged(_)));
-        let stored = || {
-            Some(
-                &*self
-                    .stored
-                    .iter()
-                    .rfind(|stored| stored.own.is_some())?
-                    .view
-                    .message_id,
-            )
-        };
+        let stored = || Some(&*self.stored.iter().rfind(is_own)?.view.message_id);
         sending
             .or(confirmed)
             .map(|outgoing| &*outgoing.message_id)

@@ -74,24 +74,18 @@ fn suspicion_chart(samples: &[SuspicionSample]) -> Markup {
         return Markup::default();
     };
     let took_us = (last.at_us - first.at_us).max(1);
-    let y_of = |phi: f64| 100.0 - 75.0 * phi / SUSPICION_THRESHOLD;
-    let dots = samples
-        .iter()
-        .filter(|sample| y_of(sample.phi) >= 0.0)
-        .map(|sample| {
-            let (x, y) = (
-                100.0 * as_float(sample.at_us - first.at_us) / as_float(took_us),
-                y_of(sample.phi),
-            );
-            let class = if sample.phi < SUSPICION_THRESHOLD {
-                "candidate"
-            } else {
-                "alarm"
-            };
-            markup!(r#"<circle class="{class}" cx="{x:.1}%" cy="{y:.1}%" r="3"/>"#; class, x, y)
-        });
+    let place = |sample: &SuspicionSample| {
+        let x = 100.0 * as_float(sample.at_us - first.at_us) / as_float(took_us);
+        (x, (100.0 - 80.0 * sample.phi / SUSPICION_THRESHOLD).max(0.0))
+    };
+    let dots = samples.iter().enumerate().map(|(at, sample)| {
+        let before = samples[..at].iter().rfind(|other| other.node == sample.node);
+        let ((x0, y0), (x, y)) = (place(before.unwrap_or(sample)), place(sample));
+        let class = if sample.phi < SUSPICION_THRESHOLD { "candidate" } else { "alarm" };
+        markup!(r#"<g class="{class}"><line x1="{x0:.1}%" y1="{y0:.1}%" x2="{x:.1}%" y2="{y:.1}%"/><circle cx="{x:.1}%" cy="{y:.1}%" r="3"/></g>"#; class, x0, y0, x, y)
+    });
     markup!(
-        r#"<svg class="goal-phi" role="img" aria-label="The suspicion of {0} rises. After {1}, another node leads."><line x2="100%" y1="100%" y2="100%"/><line class="alarm" x2="100%" y1="25%" y2="25%"/><text class="alarm" y="25%" dy="-6">the threshold, φ 8</text>{2}<text y="100%" dy="18">{0} is frozen</text><text x="100%" y="100%" dy="18" text-anchor="end">new leader after {1}</text></svg><p class="goal-caption">Each dot is one node’s answer when the gateway asked for its φ. A follower also waits for three missed heartbeats.</p>"#,
+        r#"<svg class="goal-phi" role="img" aria-label="The suspicion of {0} rises for {1}, until another node leads."><line x2="100%" y1="100%" y2="100%"/><line class="alarm" x2="100%" y1="20%" y2="20%"/><text class="alarm" y="20%" dy="-6">the threshold, φ 8</text>{2}<text y="100%" dy="18">{0} is frozen</text><text x="100%" y="100%" dy="18" text-anchor="end">{1} later</text></svg><p class="goal-caption">Each line is one node’s φ, with a dot where the gateway asked for it. Values above 10 stay at the top. A follower also waits for three missed heartbeats.</p>"#,
         first.peer,
         duration_from_us(took_us),
         dots.collect::<Markup>()

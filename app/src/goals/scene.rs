@@ -21,7 +21,6 @@ use crate::{
     reactive::{derived, each_name, memo},
     rest::{self, Refresh},
     ui::{
-        controls::focus,
         glossary::explained_text,
         parts::{block, link, paragraph, section, span, text_if, time_or_age_text},
     },
@@ -88,14 +87,6 @@ fn slow_replay(scene: Scene) -> AnyView {
             replay.read(|replay| replay.steps.is_empty()),
             "The gateway no longer has this run’s events. Play the scene again.",
         ),
-    });
-    // The link that has opened the replay is gone.
-    Effect::new(move |_| {
-        replay
-            .value
-            .read()
-            .is_some()
-            .then(|| request_animation_frame(|| focus(".replay button")))
     });
     vec![
         paragraph("goal-blank", problem),

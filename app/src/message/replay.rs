@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leptos::prelude::*;
+use leptos::{ev::KeyboardEvent, prelude::*};
 use leptos_router::hooks::use_query_map;
 use wiber_api::{stage::ReplayStep, words::duration_from_us};
 
@@ -16,6 +16,7 @@ use crate::{
     live::use_live,
     past::is_in_recording,
     reactive::{derived, memo},
+    ui::controls::focus,
 };
 
 /// A step stays for this long, plus the time to read its sentence and to skim its explanation.
@@ -116,7 +117,7 @@ impl Player {
             self.steps.read().get(index).cloned().unwrap_or_default()
         });
         let text = move |of: fn(&ReplayStep) -> String| derived(move || step.with(of));
-        let named = with_contents(memo(|| true), memo(move || step.get().picture));
+        let named = with_contents(None, memo(move || step.get().picture));
         let picture = memo(move || {
             let (mut picture, text) = (named.get(), own_text.get());
             for cell in picture.cells_mut().filter(|cell| cell.is_marked) {
@@ -134,6 +135,22 @@ impl Player {
             let pause = move |_| self.is_playing.set(false);
             view! { <a class=class href=href aria-label=name aria-disabled=is_off data-noscroll="" on:click=pause></a> }.into_any()
         };
+        // The link that has started the replay is gone.
+        let has_steps = memo(move || !self.steps.read().is_empty());
+        Effect::new(move |_| {
+            if has_steps.get() && self.is_playing.get_untracked() {
+                request_animation_frame(|| focus(".replay button"));
+            }
+        });
+        let press = move |event: KeyboardEvent| {
+            let by = match event.key().as_str() {
+                "ArrowLeft" if !event.alt_key() => -1,
+                "ArrowRight" if !event.alt_key() => 1,
+                _ => return,
+            };
+            self.is_playing.set(false);
+            self.show(self.current.get_untracked().saturating_add_signed(by));
+        };
         let word = derived(move || if self.is_playing.get() { "Pause" } else { "Play" }.to_owned());
         let place = derived(move || {
             let (current, count) = self.position();
@@ -144,7 +161,7 @@ impl Player {
             )
         });
         view! {
-            <section class="replay" aria-label="Again, slowly" hidden=derived(move || self.steps.read().is_empty())>
+            <section class="replay" aria-label="Again, slowly" hidden=derived(move || !has_steps.get()) on:keydown=press>
                 <div class="replay-controls">
                     <b>"The past, slowly"</b>
                     {turn("btn earlier", "Previous step", -1)}

@@ -40,9 +40,20 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
 async fn sample_until_elected(stage: &Stage) -> anyhow::Result<(String, Vec<SuspicionSample>)> {
     let (voters, mut elected) = (stage.cast.other_voters(), pin!(stage.await_other_leader()));
     let (mut rounds, mut interval) = (Vec::new(), SAMPLE_INTERVAL);
+    let mut is_suspected = false;
     let sample = || join_all(voters.iter().map(|node| stage.suspicion_of_target(node)));
     let leader = loop {
-        rounds.push(sample().await);
+        let round = sample().await;
+        let mut suspicions = round.iter().flatten();
+        if !is_suspected && let Some(first) = suspicions.find(|sample| sample.phi >= SUSPICION_THRESHOLD) {
+            is_suspected = true;
+            let step = format!(
+                "{} suspects {}: φ has passed its threshold.",
+                first.node, first.peer
+            );
+            stage.add_step(&step, &[]);
+        }
+        rounds.push(round);
         if rounds.len() == MAX_ROUNDS {
             (rounds, interval) = (rounds.into_iter().step_by(2).collect(), 2 * interval);
         }
@@ -84,7 +95,10 @@ async fn await_suspicion_levels(
     let readings = stage
         .wait_for_view(&format!("the other nodes to {verb} {target}"), of_all)
         .await?;
-    stage.add_step(&format!("The other nodes report that they {verb} {target}."), &[]);
+    stage.add_step(
+        &format!("While {target} {phase}, the other nodes {verb} it."),
+        &[],
+    );
     Ok(ReadingRow {
         title: format!("{target} {phase}"),
         readings,

@@ -29,9 +29,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .details("The entries and segment files around an index, without message bodies.")
         .errors(&[400])
         .for_look("GET /api/entries", newest_entries)
-        .summary("get_newest_entries", "Describe the newest entries of all logs")
+        .summary("get_entries", "Describe log entries of all nodes")
         .details("Has no message bodies, and leaves out a node that does not answer within half a second.")
-        .function(None)
         .for_look("GET /api/activity", activity)
         .summary("get_activity", "Get recent times and rates")
         .for_look("GET /api/invariants", invariants)
@@ -54,10 +53,13 @@ async fn log(
     read_log(&gateway, &id, query.index, LOG_TIMEOUT).await.map(Json)
 }
 
-async fn newest_entries(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<NewestEntries> {
+async fn newest_entries(
+    State(gateway): State<GatewayState>,
+    QueryOf(query): QueryOf<EntriesQuery>,
+) -> Json<NewestEntries> {
     let nodes = gateway.cluster.nodes();
     let asked = nodes.iter().filter(|node| node.takes_part());
-    let pages = join_all(asked.map(|node| read_log(&gateway, &node.id, None, NEWEST_TIMEOUT))).await;
+    let pages = join_all(asked.map(|node| read_log(&gateway, &node.id, query.index, NEWEST_TIMEOUT))).await;
     let mut entries: Vec<_> = pages
         .into_iter()
         .flatten()

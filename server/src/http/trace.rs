@@ -35,7 +35,6 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_look("GET /api/trace/replay", replay::replay)
         .summary("replay_slowly", "Replay a message or a scene")
         .details("Returns the dashboard's picture after each recorded event, without message bodies.")
-        .function(None)
 }
 
 /// Runs a search of the archive on the blocking pool. It takes milliseconds.

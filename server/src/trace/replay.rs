@@ -9,12 +9,14 @@ mod order;
 mod tests;
 mod texts;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use wiber_api::{
     goals::SuspicionSample,
     stage::{Picture, Replay, ReplayStep, SUSPICION_THRESHOLD, Suspicion},
     view::NodeView,
 };
-use wiber_protocol::event::{EventKind, TraceEvent};
+use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
 
 use self::{order::CausalOrder, texts::Telling};
 use super::{TraceExcerpt, message::TracedMessage};
@@ -48,6 +50,10 @@ struct Teller<'a> {
     /// The suspicions that were measured more often than the nodes report, with their times.
     suspicions: Vec<(i64, &'a SuspicionSample)>,
     told_phi: f64,
+    /// The leaders' requests to append, by their ids.
+    appends: BTreeMap<&'a str, &'a TraceEvent>,
+    /// The topics and ids of the messages that publishers have sent.
+    published: BTreeSet<&'a str>,
     steps: Vec<ReplayStep>,
     /// The newest step's words and the nodes that it is about. The same event on another node joins that step.
     newest: Option<(Telling, Vec<String>)>,
@@ -85,13 +91,22 @@ impl TraceExcerpt {
             began_us,
             suspicions: Vec::new(),
             told_phi: 0.0,
+            appends: BTreeMap::new(),
+            published: BTreeSet::new(),
             steps: Vec::new(),
             newest: None,
             steps_of_way: 0,
             is_cut_short: false,
         };
+        let mut before_us = first.at_us;
         for frame in frames {
-            for event in order.take_covered_by(&frame.nodes) {
+            let mut due = order.take_covered_by(&frame.nodes);
+            let back = nodes::returning(&teller.nodes, &frame.nodes);
+            if !back.is_empty() {
+                due.extend(order.take_before_return(&back, before_us..frame.at_us));
+            }
+            before_us = frame.at_us;
+            for event in due {
                 while let Some((at_us, sample)) = samples.next_if(|(at_us, _)| *at_us < event.corrected_us) {
                     teller.suspect(at_us, sample);
                 }
@@ -110,14 +125,29 @@ impl TraceExcerpt {
 }
 
 impl<'a> Teller<'a> {
-    fn play(&mut self, event: &TraceEvent) {
+    fn play(&mut self, event: &'a TraceEvent) {
         let role = nodes::apply(&mut self.nodes, event);
+        if let Some(rpc) = event.rpc.as_ref().filter(|rpc| rpc.kind == RpcKind::Append) {
+            match (event.kind, rpc.leg) {
+                (EventKind::Send, Leg::Request) => self.appends.extend([(&*rpc.id, event)]),
+                (EventKind::Receive, Leg::Response) => {
+                    if let Some(request) = self.appends.remove(&*rpc.id) {
+                        nodes::confirm(&mut self.nodes, request);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let message = event.detail_text().filter(|_| event.kind == EventKind::Publish);
+        let is_repeat = message.is_some_and(|message| !self.published.insert(message));
         let is_of_way =
             (self.way.as_ref()).is_some_and(|(way, _)| way.iter().any(|own| std::ptr::eq(*own, event)));
         let telling = match &self.way {
             Some((_, index)) if is_of_way => texts::of_message(event, *index, role),
             Some(_) => texts::of_role(event).filter(|_| !self.steps.is_empty()),
-            None => texts::of_scene(event, role).filter(|_| event.corrected_us >= self.began_us),
+            None if event.corrected_us < self.began_us => None,
+            None if is_repeat => Some(texts::of_repeat()),
+            None => texts::of_scene(event, role, &self.nodes),
         };
         match telling {
             Some(telling) => self.tell(event.corrected_us, &event.node, telling),
@@ -194,7 +224,12 @@ impl<'a> Teller<'a> {
         if !who.contains(&name) {
             who.push(name);
         }
-        picture.hops.extend(telling.hop.clone());
+        if let Some(hop) = telling.hop.clone() {
+            picture
+                .hops
+                .retain(|other| (&other.from, &other.to) != (&hop.from, &hop.to));
+            picture.hops.push(hop);
+        }
         self.steps.push(ReplayStep {
             at_us,
             sentence: telling.sentence(&who),

@@ -87,6 +87,13 @@ fn broken_rule(step: &ReplayStep, earlier: &[ReplayStep]) -> Option<&'static str
     let picture = &step.picture;
     let row = |node: &str| picture.rows.iter().find(|row| row.node == node).unwrap();
     let committed = || picture.cells().filter(|cell| cell.fate == Fate::Committed);
+    // A row shows only the end of its log.
+    let rows_beyond = |index: u64| {
+        let starts = picture.rows.iter().filter_map(|row| row.cells().next());
+        starts
+            .filter(|start| start.index > index && start.fate == Fate::Committed && start.is_on_disk)
+            .count()
+    };
     let newest_term = picture.cells().map(|cell| cell.term).max();
     let was_committed = earlier.iter().flat_map(|step| step.picture.cells());
     let mut was_committed = was_committed.filter(|cell| cell.fate == Fate::Committed);
@@ -112,7 +119,7 @@ fn broken_rule(step: &ReplayStep, earlier: &[ReplayStep]) -> Option<&'static str
             "at most one node leads",
         ),
         (
-            committed().all(|cell| picture.disks_with(cell).len() >= MAJORITY),
+            committed().all(|cell| picture.disks_with(cell).len() + rows_beyond(cell.index) >= MAJORITY),
             "a committed entry is on the disks of a majority",
         ),
         (
@@ -183,6 +190,28 @@ fn the_replays_of_a_message_an_election_and_the_scenes_follow_the_rules() {
         });
         check_replay(ending, || replay(&format!("scene={scene}")));
     }
+    // The scene stores five messages while the node is down.
+    let steps = replay("scene=recovery");
+    let start = steps
+        .iter()
+        .find(|step| step.sentence.contains("starts again"))
+        .unwrap();
+    let leader = start
+        .picture
+        .rows
+        .iter()
+        .find(|row| row.state == NodeState::Leader)
+        .unwrap();
+    assert!(
+        leader.cells().all(|cell| cell.fate == Fate::Committed),
+        "{start:?}"
+    );
+    let ends = start
+        .picture
+        .rows
+        .iter()
+        .filter_map(|row| Some(row.cells().next_back()?.index));
+    assert!(ends.clone().max() >= ends.min().map(|end| end + 5), "{start:?}");
     check_replay("commits its first entry", || {
         let trace: ElectionTrace = serde_json::from_value(home.get("/api/trace/election").json()).unwrap();
         let view: ClusterView = serde_json::from_value(home.get("/api/cluster").json()).unwrap();

@@ -28,11 +28,20 @@ pub(super) fn apply(nodes: &mut [NodeView], event: &TraceEvent) -> Option<Role> 
         (EventKind::Vote, _) if event.term > status.term => (status.term, status.leader) = (event.term, None),
         (EventKind::Role, _) if event.term >= status.term => {
             let detail = event.detail_text().unwrap_or_default();
-            (status.term, status.role) = (event.term, role_in(detail).unwrap_or(status.role));
+            let role = role_in(detail).unwrap_or(status.role);
+            // A follower can record its new term after it has received that term's first entry.
+            let known = status
+                .leader
+                .take()
+                .filter(|_| (event.term, role) == (status.term, Role::Follower));
+            (status.term, status.role) = (event.term, role);
             let leader = detail
                 .strip_prefix("follows ")
                 .and_then(|rest| rest.split_once(" in term"));
-            status.leader = leader.map(|(id, _)| id.to_owned()).filter(|id| !id.contains(' '));
+            status.leader = leader
+                .map(|(id, _)| id.to_owned())
+                .filter(|id| !id.contains(' '))
+                .or(known);
         }
         (EventKind::Receive, _)
             if event.log_index.is_some() && event.term == status.term && status.role == Role::Follower =>
@@ -42,6 +51,41 @@ pub(super) fn apply(nodes: &mut [NodeView], event: &TraceEvent) -> Option<Role> 
         _ => {}
     }
     Some(status.role)
+}
+
+/// Gives a follower the entries of a `request` that it has answered, if they continue its log. The last events of a
+/// killed node never reach the gateway, although the leader may have counted its copy.
+pub(super) fn confirm(nodes: &mut [NodeView], request: &TraceEvent) -> Option<()> {
+    let (first, last) = request.first_index.zip(request.log_index)?;
+    let leader = nodes.iter().find(|node| node.id == request.node)?;
+    let source = leader.status.as_ref()?.tail.clone();
+    let follower = nodes
+        .iter_mut()
+        .find(|node| Some(&node.id) == request.peer.as_ref())?;
+    let status = follower
+        .status
+        .as_mut()
+        .filter(|status| status.term == request.term)?;
+    let end = *status
+        .tail
+        .last()
+        .filter(|end| (first..=last + 1).contains(&(end.index + 1)))?;
+    let shared = source
+        .iter()
+        .position(|entry| (entry.index, entry.term) == (end.index, end.term))?;
+    for entry in source[shared..].iter().filter(|entry| entry.index <= last) {
+        append(status, *entry);
+    }
+    status.flushed_index = status.flushed_index.max(status.last_log_index);
+    Some(())
+}
+
+/// Returns the nodes that have started or thawed in `frame`.
+pub(super) fn returning<'a>(played: &[NodeView], frame: &'a [NodeView]) -> Vec<&'a str> {
+    let runs = |node: &NodeView| node.is_up() && !node.frozen;
+    let was_away = |id: &str| played.iter().any(|old| old.id == id && !runs(old));
+    let back = frame.iter().filter(|node| runs(node) && was_away(&node.id));
+    back.map(|node| &*node.id).collect()
 }
 
 /// Returns the last entries that an event appends. The event names only the term of the last one and the sum of all
@@ -114,6 +158,9 @@ fn progress(status: &NodeStatus) -> [u64; 6] {
 pub(super) fn merge(played: &[NodeView], mut frame: Vec<NodeView>) -> Vec<NodeView> {
     for node in &mut frame {
         let own = played.iter().find(|own| own.id == node.id);
+        // A thawed node takes part again before its next report arrives.
+        let goes_on = |own: &NodeView| (own.live || own.frozen) && own.process.pid() == node.process.pid();
+        node.live |= !node.frozen && node.process.pid().is_some() && own.is_some_and(goes_on);
         let Some((own, reported)) = own.and_then(|own| own.status.as_ref()).zip(node.status.as_mut()) else {
             continue;
         };

@@ -1,6 +1,9 @@
 //! Orders trace events by their times, except that no event comes before one of its causes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+};
 
 use wiber_api::view::NodeView;
 use wiber_protocol::event::{EventKind, Leg, TraceEvent};
@@ -47,6 +50,17 @@ impl<'a> CausalOrder<'a> {
     /// Takes the events that lie before the state of `nodes`, with their causes.
     pub(super) fn take_covered_by(&mut self, nodes: &[NodeView]) -> Vec<&'a TraceEvent> {
         self.take_while(&|event| is_covered(event, nodes))
+    }
+
+    /// Takes the events before the return of the nodes `back`, which lies within `period_us`. The other nodes may not have
+    /// reported these events by then.
+    pub(super) fn take_before_return(&mut self, back: &[&str], period_us: Range<i64>) -> Vec<&'a TraceEvent> {
+        let own = back.iter().filter_map(|node| self.waiting.get(node)).flatten();
+        let times = own
+            .map(|event| event.corrected_us)
+            .filter(|at_us| period_us.contains(at_us));
+        let until_us = times.min().unwrap_or(period_us.end);
+        self.take_while(&|event| event.corrected_us < until_us)
     }
 
     pub(super) fn take_rest(&mut self) -> Vec<&'a TraceEvent> {

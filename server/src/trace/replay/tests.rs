@@ -2,7 +2,10 @@ use wiber_api::{
     fixture::{at_positions, live_node},
     stage::Fate,
 };
-use wiber_protocol::{event::RpcKind, status::Role};
+use wiber_protocol::{
+    event::RpcKind,
+    status::{EntryMark, Role},
+};
 
 use super::*;
 use crate::trace::script::TraceScript;
@@ -52,4 +55,38 @@ fn a_commit_between_two_frames_is_played_in_causal_order_whatever_a_clock_says()
             ]
         );
     }
+}
+
+#[test]
+fn a_follower_whose_last_events_are_lost_has_the_entry_that_it_has_answered() {
+    let mut script = TraceScript::default();
+    script.add("n1", 100, EventKind::Append);
+    script.rpc(RpcKind::Append, ["n1", "n2"], &[110, 120, 150, 160]);
+    script.add("n1", 115, EventKind::Flush);
+    script.add("n1", 170, EventKind::Commit);
+    script.events.retain(|event| event.node == "n1");
+    for event in &mut script.events {
+        (event.first_index, event.log_index) = (Some(4), Some(4));
+    }
+    let scene = Subject::Scene {
+        began_us: 0,
+        suspicions: Vec::new(),
+    };
+    let mut first = frame(3, 1);
+    for status in first.nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+        status.tail = vec![EntryMark {
+            index: 3,
+            term: 2,
+            ..EntryMark::default()
+        }];
+    }
+    let replay = script
+        .excerpt(2, &[(2, "n1")])
+        .replay(&scene, [first].into_iter());
+    let picture = &replay.steps.last().unwrap().picture;
+    let entry = picture.cells().find(|cell| cell.index == 4).unwrap();
+    assert_eq!(
+        (entry.fate, picture.disks_with(entry).len()),
+        (Fate::Committed, 2)
+    );
 }

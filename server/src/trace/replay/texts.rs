@@ -160,8 +160,13 @@ pub(super) fn of_role(event: &TraceEvent) -> Option<Telling> {
 }
 
 /// Describes the main events of a scene: elections, and the copying, committing and discarding of entries.
-pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>) -> Option<Telling> {
+pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView]) -> Option<Telling> {
     let node = &event.node;
+    let has_them = |id: &str| {
+        let receiver = nodes.iter().find(|node| node.id == id);
+        let committed = receiver.and_then(|node| Some(node.status.as_ref()?.commit_index));
+        event.log_index.is_some() && event.log_index <= committed
+    };
     let ballot = |to: &str| {
         Some(Hop::new(
             node,
@@ -183,6 +188,12 @@ pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>) -> Option<Telling
                 "Each node has one vote in a term, and gives it only to a log that is not behind its own.";
             Telling::of_node(["votes", "vote"], &format!(" for {to}"), why).with_hop(hop)
         }
+        (_, Some((RpcKind::Append, Leg::Request, to))) if has_them(to) => Telling::of_request(
+            Hop::of_entries(node, to, event.first_index?, event.log_index?),
+            "searches for the end of the log of",
+            "",
+            "A new leader does not know how far a follower’s log matches its own. So it sends older entries, which the follower may have already.",
+        ),
         (_, Some((RpcKind::Append, Leg::Request, to))) => Telling::of_request(
             Hop::of_entries(node, to, event.first_index?, event.log_index?),
             &format!("sends {} to", entries(event)?),
@@ -204,6 +215,14 @@ pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>) -> Option<Telling
         ),
         _ => return of_role(event),
     })
+}
+
+pub(super) fn of_repeat() -> Telling {
+    Telling::of_node(
+        ["gets", "get"],
+        " a message again, with the same id",
+        "The repeat can become a further entry. If the id is stored already, applying that entry adds no message.",
+    )
 }
 
 pub(super) fn of_suspicion(sample: &SuspicionSample) -> Telling {
