@@ -123,7 +123,9 @@ impl Picture {
                 is_outdated: !node.live,
                 note: note(node, state),
                 remark: match log {
-                    Some(log) => reference.map(|other| difference(other, log)).unwrap_or_default(),
+                    Some(log) => reference
+                        .map(|other| difference(other, log, node.live))
+                        .unwrap_or_default(),
                     None => without_log(node, state),
                 },
                 has_doomed: log
@@ -210,11 +212,13 @@ fn note(node: &NodeView, state: NodeState) -> String {
     }
 }
 
-fn difference(reference: &ReferenceLog, log: &NodeStatus) -> String {
+fn difference(reference: &ReferenceLog, log: &NodeStatus, is_current: bool) -> String {
     let entries = |count| count_with_noun(count, "entry", "entries");
     let behind = match reference.entries_behind(log) {
         0 => String::new(),
-        count => format!("{} behind.", entries(count)),
+        count if is_current => format!("{} behind.", entries(count)),
+        // The log may have grown after the node's last report.
+        count => format!("At most {} behind.", entries(count)),
     };
     match reference.entries_to_be_replaced(log) {
         Some(doomed) => format!(

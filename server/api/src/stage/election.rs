@@ -202,7 +202,7 @@ fn describe(row: &mut PictureRow, node: &ElectionNode, step: &ElectionStep) {
         .into_iter()
         .flatten()
         .collect();
-    row.note = facts.join(" · ");
+    (row.note, row.is_voter) = (facts.join(" · "), true);
     if row.slots.is_empty() {
         "Its log was not recorded in this election.".clone_into(&mut row.remark);
     } else if step.label == BACK {
