@@ -140,13 +140,10 @@ pub fn Lede(facts: ClusterSignals) -> impl IntoView {
         }
         (Some(_), _) if facts.summary.read().running.is_empty() => "No node ran at this moment.".to_owned(),
         // Nobody can follow advice about the past.
-        (Some(_), explanation) => {
-            let sentences = explanation.split_inclusive(". ");
-            sentences
-                .filter(|sentence| !sentence.contains("regain a majority"))
-                .collect()
+        (Some(_), explanation) if explanation.contains("regain a majority") => {
+            "Without a majority, publishes were refused.".to_owned()
         }
-        (None, explanation) => explanation,
+        (_, explanation) => explanation,
     });
     let spoken = memo(move || headline.with(Headline::plain_text));
     view! {

@@ -9,7 +9,7 @@ mod order;
 mod tests;
 mod texts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use wiber_api::{
     goals::SuspicionSample,
@@ -49,6 +49,8 @@ struct Teller<'a> {
     began_us: i64,
     /// The suspicions that were measured more often than the nodes report, with their times.
     suspicions: Vec<(i64, &'a SuspicionSample)>,
+    /// Those of them that are still to come.
+    samples: VecDeque<(i64, &'a SuspicionSample)>,
     told_phi: f64,
     /// The leaders' requests to append, by their ids.
     appends: BTreeMap<&'a str, &'a TraceEvent>,
@@ -81,14 +83,14 @@ impl TraceExcerpt {
             Subject::Scene { began_us, suspicions } => (None, *began_us, &suspicions[..]),
         };
         let mut order = CausalOrder::after(&first.nodes, &events);
-        let mut samples = samples
-            .iter()
-            .map(|sample| (began_us + sample.at_us, sample))
-            .peekable();
         let mut teller = Teller {
             nodes: first.nodes,
             way,
             began_us,
+            samples: samples
+                .iter()
+                .map(|sample| (began_us + sample.at_us, sample))
+                .collect(),
             suspicions: Vec::new(),
             told_phi: 0.0,
             appends: BTreeMap::new(),
@@ -100,21 +102,15 @@ impl TraceExcerpt {
         };
         let mut before_us = first.at_us;
         for frame in frames {
-            let mut due = order.take_covered_by(&frame.nodes);
             let back = nodes::returning(&teller.nodes, &frame.nodes);
             if !back.is_empty() {
-                due.extend(order.take_before_return(&back, before_us..frame.at_us));
+                let (events, at_us) = order.take_before_return(&back, before_us..frame.at_us);
+                teller.play_until(events, at_us);
+                let nodes = nodes::with_returned(&teller.nodes, &frame.nodes, &back);
+                teller.advance_to(RecordedNodes { at_us, nodes });
             }
             before_us = frame.at_us;
-            for event in due {
-                while let Some((at_us, sample)) = samples.next_if(|(at_us, _)| *at_us < event.corrected_us) {
-                    teller.suspect(at_us, sample);
-                }
-                teller.play(event);
-            }
-            while let Some((at_us, sample)) = samples.next_if(|(at_us, _)| *at_us < frame.at_us) {
-                teller.suspect(at_us, sample);
-            }
+            teller.play_until(order.take_covered_by(&frame.nodes), frame.at_us);
             teller.advance_to(frame);
         }
         for event in order.take_rest() {
@@ -125,6 +121,14 @@ impl TraceExcerpt {
 }
 
 impl<'a> Teller<'a> {
+    fn play_until(&mut self, events: Vec<&'a TraceEvent>, until_us: i64) {
+        for event in events {
+            self.suspect_before(event.corrected_us);
+            self.play(event);
+        }
+        self.suspect_before(until_us);
+    }
+
     fn play(&mut self, event: &'a TraceEvent) {
         let role = nodes::apply(&mut self.nodes, event);
         if let Some(rpc) = event.rpc.as_ref().filter(|rpc| rpc.kind == RpcKind::Append) {
@@ -172,12 +176,14 @@ impl<'a> Teller<'a> {
         }
     }
 
-    fn suspect(&mut self, at_us: i64, sample: &'a SuspicionSample) {
-        self.suspicions.push((at_us, sample));
-        let next_phi = (self.told_phi + PHI_STEP).min(SUSPICION_THRESHOLD);
-        if self.told_phi < SUSPICION_THRESHOLD && sample.phi >= next_phi {
-            self.told_phi = sample.phi;
-            self.tell(at_us, &sample.node, texts::of_suspicion(sample));
+    fn suspect_before(&mut self, until_us: i64) {
+        while let Some((at_us, sample)) = self.samples.pop_front_if(|(at_us, _)| *at_us < until_us) {
+            self.suspicions.push((at_us, sample));
+            let next_phi = (self.told_phi + PHI_STEP).min(SUSPICION_THRESHOLD);
+            if self.told_phi < SUSPICION_THRESHOLD && sample.phi >= next_phi {
+                self.told_phi = sample.phi;
+                self.tell(at_us, &sample.node, texts::of_suspicion(sample));
+            }
         }
     }
 

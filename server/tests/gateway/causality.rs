@@ -135,6 +135,12 @@ fn broken_rule(step: &ReplayStep, earlier: &[ReplayStep]) -> Option<&'static str
             "an entry of a term follows its leader",
         ),
         (
+            picture.rows.iter().all(|row| {
+                row.state != NodeState::Frozen || !step.sentence.starts_with(&format!("{} follows", row.node))
+            }),
+            "a frozen node does nothing",
+        ),
+        (
             picture.hops.iter().all(|hop| {
                 let index = hop
                     .label

@@ -13,7 +13,7 @@ use crate::{
 pub(super) fn draw(picture: &Picture, row: &PictureRow) -> Markup {
     let newest_committed = row.cells().rfind(|cell| cell.fate == Fate::Committed);
     let slots = row.slots.iter().map(|slot| match slot {
-        Some(own) => cell(picture, own, own.is_marked || Some(own) == newest_committed),
+        Some(own) => cell(picture, row, own, own.is_marked || Some(own) == newest_committed),
         None => markup!(r#"<li class="lacking" aria-hidden="true"></li>"#),
     });
     // A row that is far behind does not line up with the others. The gap says so.
@@ -30,13 +30,15 @@ pub(super) fn draw(picture: &Picture, row: &PictureRow) -> Markup {
 }
 
 /// A committed cell shows a tick, and also the word if `is_spelled_out`.
-fn cell(picture: &Picture, cell: &Cell, is_spelled_out: bool) -> Markup {
+fn cell(picture: &Picture, row: &PictureRow, cell: &Cell, is_spelled_out: bool) -> Markup {
+    // A node may have flushed the entry after its last report.
+    let unflushed = if row.is_outdated { "on disk?" } else { "in memory" };
     let (class, state) = match (cell.fate, cell.is_on_disk) {
         (Fate::Doomed, _) => ("doomed", "doomed".to_owned()),
         (Fate::Committed, true) => ("safe", "committed".to_owned()),
-        (Fate::Committed, false) => ("safe in-memory", "in memory".to_owned()),
+        (Fate::Committed, false) => ("safe in-memory", unflushed.to_owned()),
         (Fate::Unknown, true) => ("on-disk", "on disk".to_owned()),
-        (Fate::Open | Fate::Unknown, false) => ("in-memory", "in memory".to_owned()),
+        (Fate::Open | Fate::Unknown, false) => ("in-memory", unflushed.to_owned()),
         (Fate::Open, true) => (
             "on-disk",
             format!("on {} of {}", picture.disks_with(cell).len(), picture.voters()),

@@ -13,6 +13,16 @@ const UNREPORTED_PID: u32 = 0;
 /// Applies `event` to the node that has recorded it, and returns that node's role.
 pub(super) fn apply(nodes: &mut [NodeView], event: &TraceEvent) -> Option<Role> {
     let entries = appended_entries(nodes, event).unwrap_or_default();
+    // The last events of a killed leader never reach the gateway, but it has had every entry of its term.
+    for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+        for entry in &entries {
+            if (status.role, status.term, status.last_log_index + 1)
+                == (Role::Leader, entry.term, entry.index)
+            {
+                append(status, *entry);
+            }
+        }
+    }
     let node = nodes.iter_mut().find(|node| node.id == event.node)?;
     let status = node.status.as_mut()?;
     // A restarted node can catch up before its first status arrives.
@@ -86,6 +96,17 @@ pub(super) fn returning<'a>(played: &[NodeView], frame: &'a [NodeView]) -> Vec<&
     let was_away = |id: &str| played.iter().any(|old| old.id == id && !runs(old));
     let back = frame.iter().filter(|node| runs(node) && was_away(&node.id));
     back.map(|node| &*node.id).collect()
+}
+
+/// Returns the played nodes, of which those that are `back` have their processes of `frame`.
+pub(super) fn with_returned(played: &[NodeView], frame: &[NodeView], back: &[&str]) -> Vec<NodeView> {
+    let mut nodes = played.to_vec();
+    for node in nodes.iter_mut().filter(|node| back.contains(&&*node.id)) {
+        if let Some(new) = frame.iter().find(|new| new.id == node.id) {
+            (node.process, node.frozen) = (new.process.clone(), false);
+        }
+    }
+    nodes
 }
 
 /// Returns the last entries that an event appends. The event names only the term of the last one and the sum of all

@@ -53,14 +53,18 @@ impl<'a> CausalOrder<'a> {
     }
 
     /// Takes the events before the return of the nodes `back`, which lies within `period_us`. The other nodes may not have
-    /// reported these events by then.
-    pub(super) fn take_before_return(&mut self, back: &[&str], period_us: Range<i64>) -> Vec<&'a TraceEvent> {
+    /// reported these events by then. Also returns the time of that return.
+    pub(super) fn take_before_return(
+        &mut self,
+        back: &[&str],
+        period_us: Range<i64>,
+    ) -> (Vec<&'a TraceEvent>, i64) {
         let own = back.iter().filter_map(|node| self.waiting.get(node)).flatten();
         let times = own
             .map(|event| event.corrected_us)
             .filter(|at_us| period_us.contains(at_us));
         let until_us = times.min().unwrap_or(period_us.end);
-        self.take_while(&|event| event.corrected_us < until_us)
+        (self.take_while(&|event| event.corrected_us < until_us), until_us)
     }
 
     pub(super) fn take_rest(&mut self) -> Vec<&'a TraceEvent> {

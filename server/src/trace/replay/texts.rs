@@ -70,6 +70,7 @@ impl Telling {
 
 const COPIES: &str =
     "The leader copies each new entry to all followers, while it writes the entry to its own disk.";
+const SEARCHES: &str = "A new leader does not know how far a follower’s log matches its own. So it sends older entries, which the follower may have already.";
 const COMMITS: &str =
     "A majority has it on disk. Any later leader needs the vote of one of these nodes, so it is safe.";
 
@@ -162,10 +163,9 @@ pub(super) fn of_role(event: &TraceEvent) -> Option<Telling> {
 /// Describes the main events of a scene: elections, and the copying, committing and discarding of entries.
 pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView]) -> Option<Telling> {
     let node = &event.node;
-    let has_them = |id: &str| {
+    let has_entry = |id: &str, index: Option<u64>| {
         let receiver = nodes.iter().find(|node| node.id == id);
-        let committed = receiver.and_then(|node| Some(node.status.as_ref()?.commit_index));
-        event.log_index.is_some() && event.log_index <= committed
+        index.is_some() && index <= receiver.and_then(|node| Some(node.status.as_ref()?.commit_index))
     };
     let ballot = |to: &str| {
         Some(Hop::new(
@@ -188,17 +188,23 @@ pub(super) fn of_scene(event: &TraceEvent, role: Option<Role>, nodes: &[NodeView
                 "Each node has one vote in a term, and gives it only to a log that is not behind its own.";
             Telling::of_node(["votes", "vote"], &format!(" for {to}"), why).with_hop(hop)
         }
-        (_, Some((RpcKind::Append, Leg::Request, to))) if has_them(to) => Telling::of_request(
-            Hop::of_entries(node, to, event.first_index?, event.log_index?),
-            "searches for the end of the log of",
-            "",
-            "A new leader does not know how far a follower’s log matches its own. So it sends older entries, which the follower may have already.",
-        ),
+        (_, Some((RpcKind::Append, Leg::Request, to))) if has_entry(to, event.log_index) => {
+            Telling::of_request(
+                Hop::of_entries(node, to, event.first_index?, event.log_index?),
+                "searches for the end of the log of",
+                "",
+                SEARCHES,
+            )
+        }
         (_, Some((RpcKind::Append, Leg::Request, to))) => Telling::of_request(
             Hop::of_entries(node, to, event.first_index?, event.log_index?),
             &format!("sends {} to", entries(event)?),
             "",
-            COPIES,
+            if has_entry(to, event.first_index) {
+                SEARCHES
+            } else {
+                COPIES
+            },
         ),
         (EventKind::Flush, _) if event.first_index < event.log_index => Telling::of_node(
             ["has", "have"],
