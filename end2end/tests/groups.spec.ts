@@ -53,6 +53,7 @@ test('the list puts trouble first, filters, pages and creates', async ({ cluster
   const field = page.getByLabel('find or create');
   await page.getByRole('link', { name: '242 more' }).first().click();
   await expect(field).toHaveValue(/^\^/);
+  await expect(page.locator('.paging')).toContainText('50 of 250 topics');
   await page.getByRole('link', { name: 'Next page' }).click();
   await expect(page.locator('.paging')).toContainText('51–100 of 250 topics');
   await page.goBack();
