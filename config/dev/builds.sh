@@ -14,6 +14,14 @@ build_programs() {
   need_rust
   export WIBER_BUILD_PAGE=1
   step binaries "Building the node, the gateway with its page, and the wiber command (the README says how long the first time takes)" \
+    page_beside_programs
+}
+
+# Cargo would reach the page last, and then compile it alone. The build script of server/page finds this work done, or
+# repeats it and shows its errors. Ctrl-C ends both sides of a pipe, but no command in the background.
+page_beside_programs() {
+  [ "$compilers" -ge 4 ] || { cargo_programs; return; }
+  { for_wasm env CARGO_ENCODED_RUSTFLAGS=--cfg=erase_components RUSTC_WORKSPACE_WRAPPER= cargo page >"$logs/page.log" 2>&1 || true; } |
     cargo_programs
 }
 

@@ -83,17 +83,18 @@ adopt_target_folder() {
   fi
 }
 
-# One compiler needs up to 1.8 GB.
+# Sets `compilers` to the number that may run at once. The largest needs 2.8 GB, and the others up to 1.8 GB.
 fit_jobs_to_memory() {
-  local bytes limit jobs
+  local bytes limit
+  compilers=1
   [ -z "${CARGO_BUILD_JOBS:-}" ] || return 0
   bytes=$(sysctl -n hw.memsize 2>/dev/null || echo $(($(getconf _PHYS_PAGES) * $(getconf PAGESIZE))))
-  limit=$(cat /sys/fs/cgroup/memory.max 2>/dev/null || true)
+  limit=$(cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true)
   [[ ! $limit =~ ^[0-9]+$ ]] || [ "$limit" -ge "$bytes" ] || bytes=$limit
-  jobs=$((bytes < 4500000000 ? 1 : (bytes - 900000000) / 1800000000))
-  [ "$jobs" -lt "$(getconf _NPROCESSORS_ONLN)" ] || return 0
-  say "This machine has $((bytes / 1000000)) MB of memory, so cargo runs at most $jobs of its jobs at a time"
-  export CARGO_BUILD_JOBS=$jobs
+  [ "$bytes" -lt 5400000000 ] || compilers=$((bytes / 1800000000 - 1))
+  [ "$compilers" -lt "$(getconf _NPROCESSORS_ONLN)" ] || return 0
+  say "This machine has $((bytes / 1000000)) MB of memory, so cargo runs at most $compilers of its jobs at a time"
+  export CARGO_BUILD_JOBS=$compilers
 }
 
 has_node() { has npm && node -e "process.exit(parseInt(process.versions.node) < $oldest_node ? 1 : 0)" 2>/dev/null; }

@@ -133,10 +133,8 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo
         .current_dir(workspace)
-        .args(["rustc", "--locked", "--package", "wiber-frontend"])
-        .args(["--target", TARGET, "--profile", PROFILE, "--features", "split"])
-        // Keep the symbols and the relocations, which are needed to split the wasm module into parts.
-        .args(["--", "-Cstrip=none", "-Clink-arg=--emit-relocs"])
+        // An alias in the workspace's `.cargo/config.toml`.
+        .arg("page")
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         .env("CARGO_ENCODED_RUSTFLAGS", flags)
