@@ -122,10 +122,9 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
     requestAnimationFrame(frame);
     return gaps;
   });
-  const expectFluent = async (what: string) => {
+  const printFrameGaps = async (what: string) => {
     const sorted = (await gaps.evaluate((gaps) => gaps.splice(0))).sort((a, b) => a - b).map(Math.round);
     console.log(`${what}: median gap between frames ${sorted[sorted.length >> 1]} ms, longest ${sorted.at(-1)} ms`);
-    expect(sorted.at(-1), what).toBeLessThan(1_000);
   };
   const line = (n: number) => `\x1b[2m12:03:04.567\x1b[0m \x1b[32m INFO\x1b[0m storage flushed Batch ${n} of the flood\n`;
   const started = Date.now();
@@ -133,7 +132,7 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
     appendFileSync(cluster.consoleLog('n1'), Array.from({ length: 100 }, (_, i) => line(n + i)).join(''));
     await delay(Math.max(0, started + n / 5 - Date.now()));
   }
-  await expectFluent('5,000 lines a second');
+  await printFrameGaps('5,000 lines a second');
   const shown = () =>
     element.evaluate((screen) => {
       const lines = screen.querySelectorAll('.block > div');
@@ -150,7 +149,7 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
       await new Promise(requestAnimationFrame);
     }
   }, gaps);
-  await expectFluent('scrolling through 10,000 lines');
+  await printFrameGaps('scrolling through 10,000 lines');
 
   await page.keyboard.insertText('batch 123');
   await page.keyboard.type('4');

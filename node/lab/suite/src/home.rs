@@ -114,10 +114,10 @@ pub(super) fn free_nodes() -> anyhow::Result<Vec<NodeSpec>> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_folder_in_memory_is_rejected() {
         let shm = Path::new("/dev/shm");

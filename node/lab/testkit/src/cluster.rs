@@ -108,7 +108,7 @@ impl Cluster {
     /// Writes a new configuration with only these nodes. Running nodes do not read it.
     pub fn list_nodes(&self, nodes: impl IntoIterator<Item = usize>) {
         let lines: String = nodes.into_iter().map(|at| self.node_line(at)).collect();
-        fs::write(self.config(), format!("nodes:\n{lines}")).expect("a configuration");
+        replace_file(&self.config(), &format!("nodes:\n{lines}"));
     }
 
     /// Returns a port of this cluster's block that is not assigned to any node.
@@ -150,7 +150,7 @@ impl Cluster {
         self.addresses[at] = address;
         let config = fs::read_to_string(self.config()).expect("a configuration");
         let moved = config.replace(&old, &self.node_line(at));
-        fs::write(self.config(), moved).expect("a configuration");
+        replace_file(&self.config(), &moved);
     }
 
     /// Gives each node a NATS port in `cluster.yaml`.
@@ -160,7 +160,7 @@ impl Cluster {
             let port = format!("port: {}", self.port(at));
             config = config.replace(&port, &format!("{port}, nats: {}", self.nats_address(at).port()));
         }
-        fs::write(self.config(), config).expect("a configuration");
+        replace_file(&self.config(), &config);
     }
 
     /// Returns the address for the NATS clients of a node. These ports come from the end of the cluster's block.
@@ -172,7 +172,7 @@ impl Cluster {
     /// Appends text to `cluster.yaml`.
     pub fn append_config(&self, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
-        fs::write(self.config(), config + text).expect("a configuration");
+        replace_file(&self.config(), &(config + text));
     }
 
     /// Limits the number of open files and connections for each node that is started after this call.
@@ -219,7 +219,7 @@ impl Cluster {
     /// come before the node starts, or the node keeps using the common file.
     pub fn configure_node(&self, at: usize, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
-        fs::write(self.own_config(at), config + text).expect("a configuration");
+        replace_file(&self.own_config(at), &(config + text));
     }
 
     fn own_config(&self, at: usize) -> PathBuf {
@@ -428,4 +428,11 @@ impl Drop for Cluster {
             self.print_logs();
         }
     }
+}
+
+/// Replaces a configuration in one step, because a node that is starting may read it at any moment.
+fn replace_file(file: &Path, text: &str) {
+    let draft = file.with_extension("draft");
+    fs::write(&draft, text).expect("a configuration");
+    fs::rename(draft, file).expect("a configuration");
 }

@@ -52,6 +52,10 @@ impl Publishers {
     }
 
     /// Returns the list of nodes that the publishers use. They read the list before each new connection.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(dead_code, reason = "for the tests of machines")
+    )]
     pub(crate) fn nodes(&self) -> Arc<Mutex<Vec<SocketAddr>>> {
         Arc::clone(&self.nodes)
     }
@@ -62,6 +66,10 @@ impl Publishers {
     }
 
     /// Returns how long the slowest message has taken from its first attempt to its acknowledgement.
+    #[cfg_attr(
+        not(target_os = "linux"),
+        expect(dead_code, reason = "for the tests of machines")
+    )]
     pub(crate) fn slowest_publish_time(&self) -> Duration {
         Duration::from_millis(self.slowest_ms.load(Ordering::Relaxed))
     }

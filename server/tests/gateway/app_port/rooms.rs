@@ -82,7 +82,11 @@ fn only_the_list_decides_in_a_room_also_after_its_topic_is_deleted() {
         add(&rig, "ada", &json!({"allow": [right]}));
         assert_eq!(permitted(&mut ada, right), ALL_RIGHTS.map(|each| each == right));
     }
-    assert_eq!(max.next_push()["unsubscribe"]["code"], 2000);
+    // Typing does not go through the log, so it can overtake the news of the room. A message cannot.
+    let ended = std::iter::repeat_with(|| max.next_push())
+        .find(|push| push["pub"]["tags"]["event"] != "typing")
+        .unwrap();
+    assert_eq!(ended["unsubscribe"]["code"], 2000, "{ended}");
     assert_eq!(permitted(&mut max, "1"), [false; 4]);
 
     rig.backend_request("DELETE", &format!("/api/topics/{ROOM}"), "");

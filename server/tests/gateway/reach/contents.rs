@@ -195,7 +195,7 @@ fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answ
         }
         let query = match path.rsplit('/').next().unwrap() {
             "" => format!("convo={topic}"),
-            "message" => format!("topic={topic}&offset=1"),
+            "message" | "replay" => format!("topic={topic}&offset=1"),
             "groups" => "group=group".to_owned(),
             "job" | "children" => {
                 let join = if queue == "open" { 0 } else { 2 };
