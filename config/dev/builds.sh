@@ -21,8 +21,8 @@ build_programs() {
 # repeats it and shows its errors. Ctrl-C ends both sides of a pipe, but no command in the background.
 page_beside_programs() {
   [ "$compilers" -ge 4 ] || { cargo_programs; return; }
-  { for_wasm env CARGO_ENCODED_RUSTFLAGS=--cfg=erase_components RUSTC_WORKSPACE_WRAPPER= cargo page >"$logs/page.log" 2>&1 || true; } |
-    cargo_programs
+  { for_wasm env CARGO_ENCODED_RUSTFLAGS=--cfg=erase_components RUSTC_WORKSPACE_WRAPPER= ${CARGO_BUILD_JOBS:+CARGO_BUILD_JOBS=1} \
+    cargo page >"$logs/page.log" 2>&1 || true; } | cargo_programs
 }
 
 cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-gateway --example hello; }

@@ -10,21 +10,31 @@ has_rust=""
 
 need_rust() {
   [ -z "$has_rust" ] || return 0
-  has cc || has gcc || has clang || die "A C compiler is missing. Install it with this command, then run this again: $(compiler_command)"
-  # On a Mac, `cc` exists without the developer tools, and only offers to install them.
-  [ "$(uname -s)" != Darwin ] || xcode-select -p >/dev/null 2>&1 || die "A C compiler is missing. Run: xcode-select --install"
+  case $(uname -s) in MINGW* | MSYS* | CYGWIN*) die "On Windows, Wiber runs in WSL 2. See docs/install.md#windows." ;; esac
+  can_compile_c || die "A working C compiler (cc) is missing. Install one, then run this again: $(compiler_command)"
   has cargo || PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
   has cargo || offer_rust
   local wanted found
   wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
   found=$(rustc --version | cut -d' ' -f2) || die "Rust has no toolchain. Run: rustup default stable"
   [ "$(echo "$found" | cut -d. -f2)" -ge "${wanted#*.}" ] || die "Wiber needs Rust $wanted or later, and this is $found. Run: rustup update stable"
-  [ -z "${CARGO_BUILD_TARGET:-}" ] || die "./dev builds only for this machine. Run it without CARGO_BUILD_TARGET."
+  if [ -n "${CARGO_BUILD_TARGET:-}" ] || grep -qs '^target *= *"' "${CARGO_HOME:-$HOME/.cargo}/config.toml"; then
+    die "./dev builds only for this machine. Run it without CARGO_BUILD_TARGET, and without build.target in cargo's config.toml."
+  fi
   need_wasm_target
   adopt_rustflags
   adopt_target_folder
   fit_jobs_to_memory
   has_rust=1
+}
+
+# `cc` can exist without the system's headers. On a Mac without the developer tools, it only offers to install them.
+can_compile_c() {
+  local program status=0
+  program=$(mktemp)
+  printf '#include <stdio.h>\nint main(void) { return 0; }\n' | cc -x c -o "$program" - || status=$?
+  rm -f "$program"
+  return $status
 }
 
 compiler_command() {
@@ -40,7 +50,7 @@ compiler_command() {
 
 offer_rust() {
   local answer=""
-  if [ -t 0 ] && has curl; then read -r -p "Rust is missing. Install it with rustup (https://rustup.rs), in your home folder? [y/N] " answer; fi
+  if [ -t 0 ] && has curl; then read -r -p "Rust is missing. Install it with rustup (https://rustup.rs), in your home folder? [y/N] " answer || true; fi
   [[ $answer == [yY]* ]] || die "Rust is missing. Install it with rustup (https://rustup.rs), then run this again."
   curl --proto '=https' --tlsv1.2 -fsS https://sh.rustup.rs | sh -s -- -y || die "rustup could not be installed. See https://rustup.rs."
 }
@@ -51,9 +61,11 @@ need_wasm_target() {
   step wasm-target "Adding the wasm target to the Rust toolchain" rustup target add wasm32-unknown-unknown
 }
 
-# Either variable replaces the flags of .cargo/config.toml, so they are added again.
+# Either variable replaces the flags of .cargo/config.toml, so they are added again. Adding them twice, when a test calls
+# `./dev`, would make cargo compile everything again.
 adopt_rustflags() {
   local unit=$'\x1f'
+  [[ ${CARGO_ENCODED_RUSTFLAGS-${RUSTFLAGS:-}} != *erase_components*tokio_unstable* ]] || return 0
   if [ -n "${CARGO_ENCODED_RUSTFLAGS+set}" ]; then
     CARGO_ENCODED_RUSTFLAGS="${CARGO_ENCODED_RUSTFLAGS:+$CARGO_ENCODED_RUSTFLAGS$unit}--cfg=erase_components$unit--cfg=tokio_unstable"
   elif [ -n "${RUSTFLAGS+set}" ]; then
@@ -62,7 +74,7 @@ adopt_rustflags() {
 }
 
 # Runs a command that compiles for wasm. The developer's own flags are meant for this machine's processor and linker.
-for_wasm() { (unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS && CARGO_TARGET_DIR=$builds/page "$@"); }
+for_wasm() { (unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS && CARGO_TARGET_DIR=$builds/page CARGO_BUILD_BUILD_DIR=$builds/page "$@"); }
 
 # Builds where the developer's cargo does. Links in target/ keep the paths of the README valid.
 adopt_target_folder() {
@@ -78,6 +90,7 @@ adopt_target_folder() {
     [ ! -L target/$folder ] || rm target/$folder
     [ "$builds" -ef target ] || [ -e target/$folder ] || ln -s "$builds/$folder" target/$folder
   done
+  [ "$builds" -ef target ] || [ -L target/debug ] || say "The programs go to $programs. target/debug is from an earlier build; remove it to get a link there"
   if [ ! -d "$programs" ] && [ "$(df -Pk "$builds" | awk 'NR == 2 { print $4 }')" -lt 4000000 ]; then
     die "A build needs 4 GB in $builds. Free some space, or set CARGO_TARGET_DIR to another disk."
   fi
@@ -91,6 +104,7 @@ fit_jobs_to_memory() {
   bytes=$(sysctl -n hw.memsize 2>/dev/null || echo $(($(getconf _PHYS_PAGES) * $(getconf PAGESIZE))))
   limit=$(cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true)
   [[ ! $limit =~ ^[0-9]+$ ]] || [ "$limit" -ge "$bytes" ] || bytes=$limit
+  [ "$bytes" -ge 3500000000 ] || say "The build needs 4 GB of memory, and may be killed without swap space"
   [ "$bytes" -lt 5400000000 ] || compilers=$((bytes / 1800000000 - 1))
   [ "$compilers" -lt "$(getconf _NPROCESSORS_ONLN)" ] || return 0
   say "This machine has $((bytes / 1000000)) MB of memory, so cargo runs at most $compilers of its jobs at a time"
@@ -106,10 +120,11 @@ need_program() {
   local home=$tools/$1
   "$2" && return
   export PATH="$home/bin:$home/usr/bin:$PATH"
-  # For the libraries that were unpacked with Debian's Python.
-  [ "$1" != python ] || export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$home/usr/$debian_libraries:$home/$debian_libraries
+  # For the libraries that were unpacked with Debian's packages.
+  [ "$1" = node ] || export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$home/usr/$debian_libraries:$home/$debian_libraries
   hash -r
   "$2" && return
+  has curl || die "$1 is missing or too old, and curl is needed to fetch it. Install curl, then run this again."
   # In a subshell, a failed step does not end the run.
   (step "fetch-$1" "Fetching $1 into $tools, because this machine has none that is new enough" "$3" "$home") || true
   hash -r
@@ -119,6 +134,12 @@ need_program() {
 need_node() { need_program node has_node fetch_node "Install Node $oldest_node or later (https://nodejs.org)"; }
 
 need_python() { need_program python has_python fetch_python "Install Python 3.11 or later, with venv (https://www.python.org)"; }
+
+need_ps() { need_program ps has_ps fetch_ps "Install your system's package procps"; }
+
+has_ps() { ps -p $$ >/dev/null 2>&1; }
+
+fetch_ps() { is_debian && unpack_debs "$1" procps; }
 
 # unpack URL FOLDER: unpacks a .tar.gz without its top folder.
 unpack() {

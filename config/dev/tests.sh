@@ -27,7 +27,7 @@ has_packages=""
 
 run_tests() {
   local part parts=${*:-main}
-  [[ $parts != --all && $parts != --lint ]] || parts="main $further_parts"
+  [ "$parts" != --all ] || parts="main $further_parts"
   for part in $parts; do
     [ "$part" != --all ] || refuse "give test either --all or some parts"
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
@@ -37,7 +37,9 @@ run_tests() {
   need_rust
   need_python
   [[ $parts == node || $parts == gateway ]] || need_npm
-  [[ ! " $parts " =~ \ (main|more|page|slow-browser|site|packages)\  ]] || need_chromium
+  [[ ! " $parts " =~ \ (main|more|page|libraries|slow-browser|site|packages)\  ]] || need_chromium
+  need_ps
+  [[ ! " $parts " =~ \ (main|more)\  ]] || (need_library_tools; need_schemathesis)
   need_test_programs
   build_programs
   for part in $parts; do "test_${part//-/_}"; done
@@ -45,7 +47,6 @@ run_tests() {
 }
 
 test_main() {
-  need_chromium
   need_schemathesis
   step unit "Unit tests" rust_tests --lib "$(skipping $more_rust $slow_rust)"
   # These tests spend most of their time waiting.
@@ -58,7 +59,6 @@ test_main() {
 }
 
 test_more() {
-  need_chromium
   need_schemathesis
   ahead build idly cargo test $locked --no-run $more_targets
   step more-browser "Further browser tests" browser_tests --grep @more
@@ -87,7 +87,6 @@ test_lessons() {
 }
 
 test_slow_browser() {
-  need_chromium
   step slow-browser "The other browser tests" browser_tests --grep-invert '@main|@more'
 }
 
@@ -97,7 +96,6 @@ test_wasm() {
 }
 
 test_packages() {
-  need_chromium
   need_packages
   try_packages node/package
   test_installed archive ip
@@ -118,7 +116,6 @@ test_site() {
   need_site_tools
   step site-tests "Lints, types and tests of the site's generator" check_site
   make_site
-  need_chromium
   step site-player "Playing the site's recordings from a plain file server" playwright_project site
 }
 
@@ -162,7 +159,6 @@ test_gateway() {
 }
 
 test_page() {
-  need_chromium
   need_schemathesis
   step rust "Unit tests" rust_tests --lib
   step browser "Browser tests" browser_tests
@@ -217,7 +213,7 @@ rust_tests() {
   local ignored="--include-ignored --skip cluster::upgrade:: --skip fake_node::fake_node --skip assertions::"
   local runner="cargo test --no-fail-fast"
   if [ "${CI:-}" != true ] && ! unshare -rm mount -t tmpfs tmpfs /tmp 2>/dev/null; then
-    echo "Skipping the tests of full disks: they need Linux and mount namespaces."
+    [[ ${2:-} == *"--skip full_disk"* ]] || echo "Skipping the tests of full disks: they need Linux and mount namespaces."
     ignored=""
   fi
   if has cargo-nextest; then runner="cargo nextest run --config-file config/nextest.toml"; fi
@@ -277,6 +273,7 @@ e2e() {
   begin
   need_npm
   need_chromium "$@"
+  need_ps
   need_test_programs
   build_programs
   step browser "Browser tests" browser_tests "$@"

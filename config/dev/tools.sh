@@ -190,6 +190,7 @@ find_chromium() {
 # open a window. The shell takes at least a fifth less processor time.
 need_chromium() {
   local unpacked=$tools/chromium/chromium
+  [ -z "${WIBER_CHROMIUM:-}" ] || has "$WIBER_CHROMIUM" || die "WIBER_CHROMIUM names no program: $WIBER_CHROMIUM"
   if [ -z "${WIBER_CHROMIUM:-}${PWDEBUG:-}" ] && is_debian && [[ ! $* =~ --(headed|debug|ui) ]] &&
     # In a subshell, a failed step does not end the run.
     ([ -x "$unpacked" ] || step chromium "Unpacking Debian's Chromium into $tools" unpack_chromium "${unpacked%/*}"); then
