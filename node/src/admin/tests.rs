@@ -359,16 +359,16 @@ async fn a_new_term_is_reported_at_once() {
     // Normally, a document is sent at least 100 ms after the previous one. But a new term is reported at once.
     served.node.change(|status| status.term = 1);
     assert_eq!(events.status().await.term, 1);
+    // A paused clock does not advance while a blocking task runs. So no timer can send the next documents.
+    let (_release, held) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || held.recv_timeout(Duration::from_mins(1)));
+    tokio::time::pause();
     let started = Instant::now();
     for term in 2..=20 {
         served.node.change(|status| status.term = term);
         assert_eq!(events.status().await.term, term);
     }
-    assert!(
-        started.elapsed() < Duration::from_millis(1_900),
-        "19 terms took {:?}",
-        started.elapsed()
-    );
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test]

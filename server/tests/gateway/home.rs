@@ -319,6 +319,11 @@ pub(crate) fn send_signal(signal: Signal, pid: u32) {
 
 /// Returns whether a process is running. A zombie process counts as not running.
 pub(crate) fn is_alive(pid: u32) -> bool {
+    // A small Linux system has no `ps`.
+    if cfg!(target_os = "linux") {
+        return std::fs::read_to_string(format!("/proc/{pid}/status"))
+            .is_ok_and(|status| !status.contains("State:\tZ"));
+    }
     let listed = Command::new("ps")
         .args(["-o", "stat=", "-p", &pid.to_string()])
         .output()

@@ -261,14 +261,16 @@ fn every_zone_works_without_the_database_of_the_machine() {
 fn generated_expressions_run_when_cronsim_says() {
     let count = std::env::var("WIBER_CRON_EXPRESSIONS").unwrap_or_else(|_| "3000".to_owned());
     let script = include_str!("cronsim_runs.py");
+    let import = Command::new("python3").args(["-c", "import cronsim"]).output();
+    let has_cronsim = import.is_ok_and(|output| output.status.success());
+    if !has_cronsim && !std::env::var("CI").is_ok_and(|ci| ci == "true") {
+        return eprintln!("skipped: cronsim is not installed");
+    }
     let output = Command::new("python3")
         .args(["-c", script, &count])
         .output()
         .unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
-    if errors.contains("No module named") && !std::env::var("CI").is_ok_and(|ci| ci == "true") {
-        return eprintln!("skipped: cronsim is not installed");
-    }
     assert!(output.status.success(), "{errors}");
     // Counts the intervals between consecutive runs, by the kind of clock change during the interval: `[set back,
     // unchanged, set forward]`.

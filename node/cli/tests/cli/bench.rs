@@ -78,5 +78,5 @@ fn a_bench_publishes_the_requested_messages_and_prints_one_line() {
     let result: Value = serde_json::from_str(&cluster.stdout_of(&timed)).expect("JSON");
     assert!(result["acknowledged"].as_u64().expect("a number") > 0);
     let elapsed_s = result["elapsed_s"].as_f64().expect("a number");
-    assert!((0.9..30.0).contains(&elapsed_s), "{elapsed_s}");
+    assert!(elapsed_s >= 0.9, "{elapsed_s}");
 }

@@ -6,9 +6,8 @@ use std::{
     net::{TcpListener, TcpStream},
     path::PathBuf,
     process::{Command, Stdio},
-    sync::mpsc,
+    sync::{Arc, Barrier, mpsc},
     thread,
-    time::{Duration, Instant},
 };
 
 use rustix::{
@@ -27,6 +26,8 @@ use crate::cluster::{Process, TIMEOUT, code_and_output};
 enum Node {
     /// Answers `/status` with this document.
     Says(String),
+    /// Answers with an empty status, once every node with this barrier has been asked.
+    Waits(Arc<Barrier>),
     /// Accepts connections but never answers.
     Silent,
     /// Refuses connections.
@@ -58,6 +59,19 @@ impl ScriptedNodes {
                         for stream in listener.incoming().flatten() {
                             answer(stream, &text);
                         }
+                    });
+                    port
+                }
+                Node::Waits(all_asked) => {
+                    let (port, listener) = next_free(&mut ports, try_bind);
+                    let status = json!(NodeStatus {
+                        id: id.to_owned(),
+                        ..NodeStatus::default()
+                    });
+                    thread::spawn(move || {
+                        let (stream, _) = listener.accept().expect("a connection");
+                        all_asked.wait();
+                        answer(stream, &status.to_string());
                     });
                     port
                 }
@@ -200,7 +214,15 @@ fn a_node_that_is_not_synchronised_or_not_there_is_shown_and_code_1() {
 }
 
 #[test]
-fn the_timeouts_of_silent_nodes_run_at_the_same_time() {
+fn all_nodes_are_asked_at_the_same_time() {
+    let all_asked = Arc::new(Barrier::new(3));
+    let nodes = ["n1", "n2", "n3"].map(|id| (id, Node::Waits(Arc::clone(&all_asked))));
+    let (_, table, _) = ScriptedNodes::start(nodes.into()).clock(&[]);
+    assert!(table.contains("n1") && !table.contains("no answer"), "{table}");
+}
+
+#[test]
+fn silent_nodes_are_listed_beside_those_that_answer() {
     let silent = |id| (id, Node::Silent);
     let cluster = ScriptedNodes::start(vec![
         silent("n1"),
@@ -208,19 +230,13 @@ fn the_timeouts_of_silent_nodes_run_at_the_same_time() {
         silent("n3"),
         ("n4", answering_node("n4", ClockState::Synchronised)),
     ]);
-    let begun = Instant::now();
     let (code, table, _) = cluster.clock(&[]);
-    let elapsed = begun.elapsed();
     assert_eq!(code, Some(1));
     for id in ["n1", "n2", "n3"] {
         let expected = format!("{id}    no answer: connected, but no response within 1 s\n");
         assert!(table.contains(&expected), "{table}");
     }
     assert!(table.contains("n4    synchronised"), "{table}");
-    assert!(
-        elapsed < Duration::from_millis(2900),
-        "one after another: {elapsed:?}"
-    );
 }
 
 #[test]

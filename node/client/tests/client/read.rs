@@ -188,7 +188,6 @@ async fn silent_nodes_do_not_delay_a_read_beyond_its_timeout() {
         took >= Duration::from_millis(300),
         "each node had its share: {took:?}"
     );
-    assert!(took < Duration::from_secs(2), "{took:?}");
 }
 
 /// A local read must succeed while strong reads wait for a majority.

@@ -30,6 +30,8 @@ pub struct PortBlock {
 impl PortBlock {
     /// Reserves any free block.
     pub fn claim() -> Self {
+        // Some tests open more connections than the 256 files that macOS allows at first.
+        wiber_net::open_files::raise_limit();
         let mut firsts: Vec<u16> = regular_blocks().collect();
         // Each test process starts its search at a different block, so that processes rarely try the same one.
         let start = std::process::id() as usize % firsts.len();
