@@ -25,6 +25,8 @@ use super::{TraceExcerpt, message::TracedMessage};
 const MAX_STEPS: usize = 150;
 /// A suspicion gets a step each time that it has risen by this much.
 const PHI_STEP: f64 = 1.2;
+/// A frame's cluster time can be this much too early, because it is estimated from reports that took time to arrive.
+const FRAME_ERROR_US: i64 = 50_000;
 
 /// The nodes at a recorded moment, which is in cluster time.
 pub(crate) struct RecordedNodes {
@@ -104,7 +106,8 @@ impl TraceExcerpt {
         for frame in frames {
             let back = nodes::returning(&teller.nodes, &frame.nodes);
             if !back.is_empty() {
-                let (events, at_us) = order.take_before_return(&back, before_us..frame.at_us);
+                let (events, at_us) =
+                    order.take_before_return(&back, before_us..frame.at_us + FRAME_ERROR_US);
                 teller.play_until(events, at_us);
                 let nodes = nodes::with_returned(&teller.nodes, &frame.nodes, &back);
                 teller.advance_to(RecordedNodes { at_us, nodes });

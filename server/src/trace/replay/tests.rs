@@ -1,6 +1,7 @@
 use wiber_api::{
-    fixture::{at_positions, live_node},
+    fixture::{at_positions, killed_node, live_node},
     stage::Fate,
+    view::ProcessState,
 };
 use wiber_protocol::{
     event::RpcKind,
@@ -55,6 +56,31 @@ fn a_commit_between_two_frames_is_played_in_causal_order_whatever_a_clock_says()
             ]
         );
     }
+}
+
+#[test]
+fn a_start_follows_the_commit_before_it_although_its_frame_seems_earlier() {
+    let mut script = TraceScript::default();
+    script.add("n1", 100, EventKind::Append);
+    script.add("n1", 170, EventKind::Commit);
+    for event in &mut script.events {
+        (event.first_index, event.log_index) = (Some(4), Some(4));
+    }
+    let mut frames = [frame(3, 1), frame(3, 50)];
+    for frame in &mut frames {
+        frame.nodes.push(killed_node("n3", true));
+    }
+    frames[1].nodes[2].process = ProcessState::Starting { pid: 7 };
+    let scene = Subject::Scene {
+        began_us: 0,
+        suspicions: Vec::new(),
+    };
+    let steps = script
+        .excerpt(3, &[(2, "n1")])
+        .replay(&scene, frames.into_iter())
+        .steps;
+    let told: Vec<_> = steps.iter().map(|step| &*step.sentence).collect();
+    assert_eq!(told, ["n1 commits entry 4.", "n3 starts again."]);
 }
 
 #[test]
