@@ -75,12 +75,11 @@ impl OpenRecording {
     /// Provides this recording as a context, so that the caller's child components show it instead of the live cluster.
     pub(super) fn provide(self, caption: Option<Memo<Caption>>) {
         let complete = Callback::new(move |mut picture: Picture| {
-            match caption {
-                Some(caption) => picture.add_lesson(&caption.read()),
-                None => {
-                    self.live.trace_mark();
-                    self.live.with_trace(|trace| picture.add_topics(trace));
-                }
+            if let Some(caption) = caption {
+                picture.add_lesson(&caption.read());
+            } else {
+                self.live.trace_mark();
+                self.live.with_trace(|trace| picture.add_topics(trace));
             }
             picture
         });
