@@ -51,7 +51,7 @@ async def talk(url: str, tls: ssl.SSLContext) -> None:
 
 def test_users_of_both_encodings_talk_and_recover_over_tls(shared_node: Nodes, start: Start, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text(SECRET)
-    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=app -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert"
+    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=a -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert"
     subprocess.run(["openssl", *request.split()], cwd=tmp_path, check=True, capture_output=True)
     flags = "--bind 127.0.0.1 --port 0 --app-port 0 --app-secret-file secret --tls-cert cert --tls-key key"
     gateway = start(str(BINARIES / "wiber-gateway"), f"--config={shared_node.config}", *flags.split())
