@@ -18,11 +18,19 @@ build_programs() {
 }
 
 # Cargo would reach the page last, and then compile it alone. The build script of server/page finds this work done, or
-# repeats it and shows its errors. Ctrl-C ends both sides of a pipe, but no command in the background.
+# repeats it and shows its errors. Runs as a step, so the traps belong to a subshell.
 page_beside_programs() {
-  [ "$compilers" -ge 4 ] || { cargo_programs; return; }
-  { for_wasm env CARGO_ENCODED_RUSTFLAGS=--cfg=erase_components RUSTC_WORKSPACE_WRAPPER= ${CARGO_BUILD_JOBS:+CARGO_BUILD_JOBS=1} \
-    cargo page >"$logs/page.log" 2>&1 || true; } | cargo_programs
+  if [ "$compilers" -ge 4 ]; then
+    # In a process group of its own, so that it can be ended when the build fails or is interrupted.
+    set -m
+    for_wasm env CARGO_ENCODED_RUSTFLAGS=--cfg=erase_components RUSTC_WORKSPACE_WRAPPER= ${CARGO_BUILD_JOBS:+CARGO_BUILD_JOBS=1} \
+      cargo page >"$logs/page.log" 2>&1 &
+    set +m
+    page_group=$!
+    trap 'kill -- "-$page_group" 2>/dev/null || true' EXIT
+    trap 'exit 130' INT TERM HUP
+  fi
+  cargo_programs
 }
 
 cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-gateway --example hello; }
