@@ -6,7 +6,7 @@
 //! In this crate, a simulation is everything that happens for one seed. A process is one lifetime of a node, from its
 //! start to its end. A simulation contains many processes of the same node.
 
-#[cfg(not(tokio_unstable))]
+#[cfg(not(any(tokio_unstable, doc, doctest)))]
 compile_error!(
     "RUSTFLAGS replaces the flags of .cargo/config.toml: add `--cfg erase_components --cfg tokio_unstable` to it"
 );
