@@ -220,6 +220,19 @@ fn a_link_to_a_moment_shows_and_selects_its_event() {
 }
 
 #[test]
+fn a_link_to_an_election_selects_its_win_after_a_vote_in_the_same_millisecond() {
+    let mut sample = Sample::default();
+    sample.mark("n2", EventKind::Vote);
+    let win = sample.role("n3", "leads term 2");
+    let ms = sample.events()[0].corrected_us / 1_000;
+    let address = Address {
+        at: Some(Moment::Linked { ms }),
+        ..Address::default()
+    };
+    assert!(win.identifies(&draw_figure(&sample.events(), &address).selected.unwrap()));
+}
+
+#[test]
 fn a_wrong_clock_reverses_arrows_only_on_the_raw_axis() {
     let mut sample = Sample::default();
     sample.rpc("n1", "n2", RpcKind::Append);

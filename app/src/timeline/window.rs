@@ -134,11 +134,13 @@ pub fn selected<'a>(
     }
     let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
     // Many events can share a millisecond. Prefer role changes, votes and faults: the links come from the list *What
-    // happened*, which shows these events.
+    // happened*, which shows these events. An election's link leads to its winner, not to the last vote.
     let rank = |event: &&TraceEvent| {
         let after_us = event.corrected_us - at_us;
         let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);
-        (!(is_rare && (0..1_000).contains(&after_us)), after_us.abs())
+        let is_meant = is_rare && (0..1_000).contains(&after_us);
+        let is_win = is_meant && event.detail_text().is_some_and(|text| text.starts_with("leads"));
+        (!is_win, !is_meant, after_us.abs())
     };
     between(
         visible,
