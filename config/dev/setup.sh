@@ -135,11 +135,13 @@ need_node() { need_program node has_node fetch_node "Install Node $oldest_node o
 
 need_python() { need_program python has_python fetch_python "Install Python 3.11 or later, with venv (https://www.python.org)"; }
 
-need_ps() { need_program ps has_ps fetch_ps "Install your system's package procps"; }
+# Small Linux systems lack these two.
+need_ps_and_xz() { need_program ps-and-xz has_ps_and_xz fetch_ps_and_xz "Install your system's packages of procps and xz"; }
 
-has_ps() { ps -p $$ >/dev/null 2>&1; }
+# The `tar` of macOS unpacks xz by itself.
+has_ps_and_xz() { ps -p $$ >/dev/null 2>&1 && { has xz || [ "$(uname -s)" = Darwin ]; }; }
 
-fetch_ps() { is_debian && unpack_debs "$1" procps; }
+fetch_ps_and_xz() { is_debian && unpack_debs "$1" procps xz-utils; }
 
 # unpack URL FOLDER: unpacks a .tar.gz without its top folder.
 unpack() {

@@ -38,7 +38,7 @@ run_tests() {
   need_python
   [[ $parts == node || $parts == gateway ]] || need_npm
   [[ ! " $parts " =~ \ (main|more|page|libraries|slow-browser|site|packages)\  ]] || need_chromium
-  need_ps
+  need_ps_and_xz
   [[ ! " $parts " =~ \ (main|more)\  ]] || (need_library_tools; need_schemathesis)
   need_test_programs
   build_programs
@@ -273,7 +273,7 @@ e2e() {
   begin
   need_npm
   need_chromium "$@"
-  need_ps
+  need_ps_and_xz
   need_test_programs
   build_programs
   step browser "Browser tests" browser_tests "$@"
