@@ -313,21 +313,29 @@ pub(crate) fn write_script(path: &Path, script: &str) {
 
 /// Sends a signal to a process. Does nothing if the process has already ended.
 pub(crate) fn send_signal(signal: Signal, pid: u32) {
-    let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
-    let _ = kill_process(pid, signal);
+    let _ = kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal);
+    // The other threads go on until the one that gets the signal runs.
+    if signal == Signal::STOP {
+        wait_for("the process stops", TIMEOUT, || {
+            state_of(pid).is_none_or(|state| state == 'T').then_some(())
+        });
+    }
 }
 
 /// Returns whether a process is running. A zombie process counts as not running.
 pub(crate) fn is_alive(pid: u32) -> bool {
-    // A small Linux system has no `ps`.
+    state_of(pid).is_some_and(|state| state != 'Z')
+}
+
+/// Returns the letter for the state of a process. On Linux, this needs no `ps`, which small systems lack.
+fn state_of(pid: u32) -> Option<char> {
     if cfg!(target_os = "linux") {
-        return std::fs::read_to_string(format!("/proc/{pid}/status"))
-            .is_ok_and(|status| !status.contains("State:\tZ"));
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        return status.split_once("State:\t")?.1.chars().next();
     }
     let listed = Command::new("ps")
         .args(["-o", "stat=", "-p", &pid.to_string()])
         .output()
         .unwrap();
-    let state = String::from_utf8_lossy(&listed.stdout).trim().to_owned();
-    !state.is_empty() && !state.starts_with('Z')
+    String::from_utf8_lossy(&listed.stdout).trim().chars().next()
 }
