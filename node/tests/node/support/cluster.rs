@@ -22,7 +22,11 @@ pub(crate) fn unpack_released(archive: &str) -> TempDir {
     let mut tar = Command::new("tar");
     tar.arg("-xf").arg(&archive).arg("-C").arg(unpacked.path());
     let status = tar.status().expect("the program `tar`");
-    assert!(status.success(), "tar cannot unpack {}", archive.display());
+    assert!(
+        status.success(),
+        "tar cannot unpack {}: is xz installed?",
+        archive.display()
+    );
     unpacked
 }
 
