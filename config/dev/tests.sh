@@ -27,7 +27,8 @@ has_packages=""
 
 run_tests() {
   local part parts=${*:-main}
-  [ "$parts" != --all ] || parts="main $further_parts"
+  # Released versions accept `--lint`.
+  [[ $parts != --all && $parts != --lint ]] || parts="main $further_parts"
   for part in $parts; do
     [ "$part" != --all ] || refuse "give test either --all or some parts"
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"

@@ -133,7 +133,7 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo
         .current_dir(workspace)
-        // An alias in the workspace's `.cargo/config.toml`.
+        // The workspace's `.cargo/config.toml` defines the alias `page`.
         .arg("page")
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)

@@ -25,7 +25,7 @@ use super::{TraceExcerpt, message::TracedMessage};
 const MAX_STEPS: usize = 150;
 /// A suspicion gets a step each time that it has risen by this much.
 const PHI_STEP: f64 = 1.2;
-/// A frame's cluster time can be this much too early, because it is estimated from reports that took time to arrive.
+/// The allowance for error in a frame's cluster time. That time is estimated from delayed reports, so it is too early.
 const FRAME_ERROR_US: i64 = 50_000;
 
 /// The nodes at a recorded moment, which is in cluster time.

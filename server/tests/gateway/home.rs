@@ -314,7 +314,7 @@ pub(crate) fn write_script(path: &Path, script: &str) {
 /// Sends a signal to a process. Does nothing if the process has already ended.
 pub(crate) fn send_signal(signal: Signal, pid: u32) {
     let _ = kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal);
-    // The other threads go on until the one that gets the signal runs.
+    // SIGSTOP is asynchronous: on a busy machine, the process can keep answering for a while.
     if signal == Signal::STOP {
         wait_for("the process stops", TIMEOUT, || {
             state_of(pid).is_none_or(|state| state == 'T').then_some(())

@@ -46,7 +46,7 @@ async fn deleted_records_are_reported_and_all_others_delivered() {
         Some(MemberEvent::Joined { .. })
     ));
     drop(member);
-    // A record that still reaches the leaving member would not count as skipped.
+    // Wait until the member has left. A record delivered to it would not count as skipped.
     with_timeout(async {
         while client.groups(None).await.expect("the groups")[0].members != Some(0) {
             sleep(Duration::from_millis(20)).await;

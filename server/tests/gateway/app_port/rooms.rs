@@ -82,7 +82,7 @@ fn only_the_list_decides_in_a_room_also_after_its_topic_is_deleted() {
         add(&rig, "ada", &json!({"allow": [right]}));
         assert_eq!(permitted(&mut ada, right), ALL_RIGHTS.map(|each| each == right));
     }
-    // Typing does not go through the log, so it can overtake the news of the room. A message cannot.
+    // Typing bypasses the log, so it can arrive before the unsubscribe. A message must not.
     let ended = std::iter::repeat_with(|| max.next_push())
         .find(|push| push["pub"]["tags"]["event"] != "typing")
         .unwrap();
