@@ -52,7 +52,7 @@ pub fn StaticPlayer() -> impl IntoView {
                     <div class="head-end">{zone::switch()}<ThemeSwitch /></div>
                 </header>
             </div>
-            <main id="main"><LessonsPage /></main>
+            <main id="main" tabindex="-1"><LessonsPage /></main>
         </Router>
     }
     .into_any()

@@ -25,6 +25,9 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
   await expect(cells(page, '<b>on my way</b>')).toHaveText(Array(3).fill(/^ada.*committed$/));
   await expect(page.locator('.own-message')).toContainText('is safe: it is committed, and on the disks of n1, n2 and n3');
   await expectGoodLooks(page, 'stage-safe');
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await page.evaluate(() => scrollTo(0, 0));
+  await expect(page.getByRole('button', { name: 'Publish' })).toBeInViewport({ ratio: 1 });
 
   await page.getByRole('link', { name: 'my message' }).press('Enter');
   await expect(replay(page)).toContainText(/step [2-9] of/);
@@ -39,8 +42,11 @@ test('my message is seen in every log, and again slowly', { tag: '@main' }, asyn
   await expect(cells(page, 'on my way')).not.toHaveCount(0);
   await expectGoodLooks(page, 'stage-message-replay');
 
-  await replay(page).getByRole('link', { name: 'Back to now' }).click();
+  await expect(dashboard.connection.getByText('live')).toBeHidden();
+  await replay(page).getByRole('link', { name: 'Back to now' }).press('Enter');
   await expect(page.getByRole('link', { name: 'my message' })).toBeVisible();
+  await expect(page.getByRole('main')).toBeFocused();
+  await expect(dashboard.connection.getByText('live')).toBeVisible();
   await dashboard.act(leader, 'kill');
   await dashboard.expectLeader({ leaderAmong: cluster.ids.filter((id) => id !== leader) });
   await page.getByRole('link', { name: 'this election' }).click();

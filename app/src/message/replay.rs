@@ -168,7 +168,7 @@ impl Player {
                     <button type="button" class="btn primary needs-wasm" on:click=move |_| untrack(|| self.toggle())>{word}</button>
                     {turn("btn later", "Next step", 1)}
                     <span class="small q">{place}</span>
-                    {(!is_in_recording()).then(|| view! { <a class="btn way-out" href=way_out>"Back to now"</a> })}
+                    {(!is_in_recording()).then(|| view! { <a class="btn way-out" href=way_out on:click=|_| focus("#main")>"Back to now"</a> })}
                 </div>
                 <div class="replay-words" aria-live="polite" aria-atomic="true">
                     <h2>{text(|step| step.sentence.clone())}</h2>

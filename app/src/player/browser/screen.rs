@@ -22,7 +22,7 @@ use crate::{
     timeline,
     ui::{
         calendar::Zone,
-        controls::{button, note, text},
+        controls::{button, focus, note, text},
         parts::text_if,
         title_text,
     },
@@ -168,7 +168,7 @@ fn actions(
                 "Save a stretch"
             </button>
             {button("word", "Open a file", move || _ = picker.get_untracked().inspect(|input| input.click()))}
-            <a class="btn" href=href>{way_out}</a>
+            <a class="btn" href=href on:click=|_| focus("#main")>{way_out}</a>
         </div>
     }
     .into_any()
