@@ -135,6 +135,9 @@ test.describe('with --allow-faults', () => {
     await dashboard.row(leader).getByRole('link', { name: `Injected: ${leader} → ${other} is delayed` }).click();
     await button(page, 'run: <b>Mine</b>').click();
     await expect(dashboard.headline).toContainText('Two things are broken');
+    await button(page, `cut off ${other}`).click();
+    await page.getByRole('button', { name: `heal: A partition separates ${other} from` }).click();
+    await expect(dashboard.headline).toContainText('No fault is injected');
     await button(page, 'delete: <b>Mine</b>').click();
     await expect(button(page, 'run: <b>Mine</b>')).toHaveCount(0);
   });

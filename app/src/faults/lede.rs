@@ -8,10 +8,13 @@ use wiber_api::{
     node_state::{ClusterSummary, Colour},
     words::count_word_capital,
 };
+use wiber_protocol::status::{Fault, FaultKind};
 
 use super::{
     button, forecast,
     model::{Model, PublishForecast},
+    partition::partition_text,
+    sides,
     studio::Studio,
 };
 use crate::{
@@ -28,8 +31,20 @@ use crate::{
 /// Maximum number of faults below the headline. The diagram shows all of them.
 const LISTED_FAULTS: usize = 4;
 
+/// Describes each fault. The cuts of a partition share one description, which comes first.
+pub(super) fn descriptions(model: &Model) -> Vec<String> {
+    let members: Vec<_> = model.members().cloned().collect();
+    let partition = sides::smaller_sides(&members)
+        .iter()
+        .find(|side| sides::is_cut_off(model, side))
+        .map(|side| format!("A partition separates {}", partition_text(model, side)));
+    let is_apart = |fault: &&Fault| partition.is_none() || fault.kind != FaultKind::Cut;
+    let others = model.faults.iter().filter(is_apart).map(describe);
+    partition.clone().into_iter().chain(others).collect()
+}
+
 fn faults_headline(model: &Model, term: u64) -> Headline {
-    let broken = match model.faults.len() {
+    let broken = match descriptions(model).len() {
         0 => "No fault is injected".to_owned(),
         1 => "One thing is broken".to_owned(),
         count => format!("{} things are broken", count_word_capital(count)),
@@ -60,7 +75,7 @@ fn invariants_clause(report: &InvariantsReport) -> Option<Vec<Piece>> {
 }
 
 fn explanation(model: &Model) -> String {
-    match model.faults.len() {
+    match descriptions(model).len() {
         0 => "Whatever you break here, no acknowledged message may be lost.".to_owned(),
         1..=LISTED_FAULTS => forecast::describe_publish_effect(model),
         count => format!(
@@ -81,12 +96,9 @@ pub(super) fn headline_section(studio: Studio, invariants: Loaded<InvariantsRepo
         headline
     });
     let listed = memo(move || {
-        model
-            .read()
-            .faults
-            .iter()
+        descriptions(&model.read())
+            .into_iter()
             .take(LISTED_FAULTS)
-            .map(describe)
             .collect()
     });
     let is_idle = derived(move || studio.is_locked() || model.read().faults.is_empty());
@@ -116,9 +128,10 @@ fn listed_fault(studio: Studio, text: String) -> AnyView {
         .into_iter()
         .find(|fault| describe(fault) == text);
     let heal = move || {
-        if let Some(fault) = &fault {
-            focus(".fault-studio .actions button");
-            studio.set_fault(&fault.healed());
+        focus(".fault-studio .actions button");
+        match &fault {
+            Some(fault) => studio.set_fault(&fault.healed()),
+            None => studio.cut_off(&[]),
         }
     };
     let heal = button(

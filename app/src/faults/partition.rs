@@ -30,7 +30,7 @@ pub(super) fn partition(studio: Studio) -> AnyView {
     .into_any()
 }
 
-fn partition_text(model: &Model, side: &[String]) -> String {
+pub(super) fn partition_text(model: &Model, side: &[String]) -> String {
     let others: Vec<String> = model
         .members()
         .filter(|node| !side.contains(node))

@@ -6,7 +6,7 @@ use wiber_protocol::status::{
 };
 
 use super::{
-    forecast,
+    forecast, lede,
     model::{Model, PublishForecast},
     scenarios, sides,
 };
@@ -98,6 +98,11 @@ fn every_partition_is_offered_once_and_replaces_the_one_before() {
         for side in &all {
             model = sides::model_after_cut(&model, side);
             assert_eq!(model.faults.len(), 2 * side.len() * (size - side.len()));
+            let listed = lede::descriptions(&model.with_fault(&Fault::new(Disk, "n1", None, 100)));
+            assert!(
+                listed.len() == 2 && listed[0].starts_with("A partition"),
+                "{listed:?}"
+            );
             assert_eq!(
                 all.iter().filter(|side| sides::is_cut_off(&model, side)).count(),
                 1
