@@ -13,7 +13,7 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   const leader = await cluster.startNodes();
   await dashboard.openConversation(CONVO, 'ada');
   await dashboard.send('Lunch?');
-  await cluster.publish(CONVO, 'grace: At noon.');
+  await page.request.post(`/dm/${CONVO}`, { data: { message: 'grace: At noon.', message_id: 'dashboard-1' } });
   // A failover, so that the pages have events to show.
   const api = (path: string) => fetch(`${cluster.url}/cluster/node/${leader}/${path}`, { method: 'POST' });
   await api('kill');

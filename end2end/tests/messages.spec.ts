@@ -115,7 +115,7 @@ test('on a phone, a draft stays, only what is in sight is read, and leaving a pe
 test('nothing typed is cut, and a message has its direction, its links and the unread line', { tag: '@more' }, async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/status of 403/);
   await cluster.startNodes();
-  const write = (from: string, to: string, text: string, id?: string) => page.request.post('/api/conversations/messages', { data: { from, to, text, id } });
+  const write = (from: string, to: string, text: string) => page.request.post('/api/conversations/messages', { data: { from, to, text } });
   await write('ada', 'bob', 'Well?');
   for (const text of ['שלחתי PDF אתמול', 'See https://example.org/a?b=1, or <b>not</b>']) await write('bob', 'ada', text);
   const [ada, sentence] = [seat(page), 'do not let them sell it'];
@@ -151,7 +151,7 @@ test('nothing typed is cut, and a message has its direction, its links and the u
   });
 
   await test.step("a look at an application's user sends no receipt", async () => {
-    await write('eve', 'ada', 'Are you there?', `${'0'.repeat(24)}:1`);
+    await write('eve', 'ada', 'Are you there?');
     await ada.rows.filter({ hasText: 'eve' }).click();
     const receipt = ada.root.getByRole('button', { name: 'Mark as read by ada' });
     await expect(receipt).toBeVisible();
@@ -182,7 +182,7 @@ test('a reader scrolls back to the first message, and finds every conversation',
   const port = cluster.port(await cluster.startNodes());
   const lines = (count: number, line: (n: number) => string) => Array.from({ length: count }, (_, n) => `PUB ${line(n + 1)}\n`).join('');
   await cluster.publish('dm:bob:Mary%2520Ann', 'bob: the other way round');
-  await ask(port, lines(19, (n) => `dm:bob:p${n} p${n}: hi`) + lines(620, (n) => `dm:Mary%20Ann:bob Mary Ann: line ${n}`) + 'QUIT', /bye/i);
+  await ask(port, lines(19, (n) => `dm:bob:p${n} p${n}: hi`) + lines(620, (n) => `dm:Mary%20Ann:bob --id dashboard-${n} Mary Ann: line ${n}`) + 'QUIT', /bye/i);
   const bob = seat(page);
   const log = bob.root.getByRole('log');
   await dashboard.open('/messages?as=bob&with=Mary+Ann');
@@ -195,7 +195,7 @@ test('a reader scrolls back to the first message, and finds every conversation',
     await expect(log.locator(`[data-offset="${first}"]`)).toBeInViewport();
   }
   await expect(log.getByRole('button', { name: 'earlier messages' })).toBeHidden();
-  await cluster.publish('dm:Mary%2520Ann:bob', 'Mary Ann: unseen');
+  await ask(port, 'PUB dm:Mary%20Ann:bob --id dashboard-0 Mary Ann: unseen\nQUIT', /bye/i);
   await expect(bob.messages).toHaveCount(621);
   await expect(bob.rows.first()).toContainText('1 unread');
   await dashboard.press('new messages below');
@@ -213,7 +213,7 @@ test('a room shows its senders and participants, and a deleted message leaves ev
   await cluster.startNodes();
   for (const user of ['ada', 'bob', 'Mary%20Ann']) await page.request.put(`/api/rooms/order.42/participants/${user}`);
   await page.request.put('/api/rooms/staff/participants/eve');
-  await page.request.post('/api/conversations/messages', { data: { from: 'Mary Ann', room: 'order.42', text: 'Is it shipped?' } });
+  await page.request.post('/api/conversations/messages', { data: { from: 'Mary Ann', room: 'order.42', text: 'Is it shipped?', id: 'dashboard-1' } });
   const [bob, ada] = [seat(page), seat(page, 'Second person')];
   await dashboard.open('/messages?as=bob&as2=ada&room2=order.42');
   await expect(bob.rows).toHaveText([/^order\.42 .*Mary Ann: Is it shipped\? 1 unread room, 3\sparticipants/]);

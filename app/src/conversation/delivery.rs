@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use wiber_api::service::MessageView;
 
+/// Begins the id of every message that is written in a dashboard.
+pub(super) const OWN_ID_PREFIX: &str = "dashboard-";
+
 /// The delivery state of a message that this page sends. A message can skip states, but never returns to an earlier
 /// state.
 #[derive(Clone, Debug, PartialEq, Eq)]

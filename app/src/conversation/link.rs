@@ -348,7 +348,7 @@ async fn try_publish(
     Ok(answer?.status)
 }
 
-/// Returns a unique message id: 128 random bits in hex.
+/// Returns a unique message id, with 128 random bits.
 fn new_message_id() -> String {
     let mut bytes = [0_u8; 16];
     let filled = window()
@@ -365,7 +365,11 @@ fn new_message_id() -> String {
             *byte = random;
         }
     }
-    format!("{:032x}", u128::from_le_bytes(bytes))
+    format!(
+        "{}{:032x}",
+        super::delivery::OWN_ID_PREFIX,
+        u128::from_le_bytes(bytes)
+    )
 }
 
 #[expect(

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use wiber_api::service::MessageView;
 use wiber_protocol::conversation::split_sender;
 
-use super::Context;
+use super::{Context, delivery::OWN_ID_PREFIX};
 use crate::{reactive::memo, timeline::numbering::Numbering};
 
 /// A messenger's Lamport times count on from a round number after each pause of this many ticks.
@@ -39,7 +39,7 @@ impl Marks {
                 transcript
                     .read()
                     .stored()
-                    .any(|view| is_id_of_user(&view.message_id))
+                    .any(|view| view.deletes.is_none() && !view.message_id.starts_with(OWN_ID_PREFIX))
             });
             Effect::new(move |_| has_users.get().then(|| seat.has_users.set(true)));
         }
@@ -48,10 +48,4 @@ impl Marks {
             first_unread,
         }
     }
-}
-
-/// The users' port stores an id behind 24 hexadecimal digits for its user, and a colon.
-fn is_id_of_user(id: &str) -> bool {
-    (id.split_once(':'))
-        .is_some_and(|(user, _)| user.len() == 24 && user.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
