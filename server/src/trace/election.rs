@@ -182,7 +182,7 @@ fn logs_before(facts: &ElectionFacts<'_>) -> Vec<ElectionLog> {
 /// Returns a voter's state at the start of the election. If the voter showed no sign of life up to the time `over_us`,
 /// its role is `Silent`.
 fn initial_voter_state(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
-    let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
+    let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.is_candidate(id);
     let rpcs = || {
         facts
             .rounds

@@ -127,6 +127,11 @@ impl<'a> ElectionFacts<'a> {
         let winner = roster.leader(term);
         let mut candidacies = events.clone();
         candidacies.retain(|event| event.kind == EventKind::Vote && event.peer.as_ref() == Some(&event.node));
+        // A node whose disk was rolled back can learn its own old vote from a peer, and stores it without standing.
+        candidacies.retain(|event| {
+            winner == Some(event.node.as_str())
+                || (rpcs.iter()).any(|rpc| rpc.kind == RpcKind::Vote && rpc.from == event.node)
+        });
         candidacies.sort_by_key(|event| (&event.node, event.lamport));
         candidacies.dedup_by_key(|event| &event.node);
         let reference = winner.or(rpcs.first().map(|rpc| rpc.from)).unwrap_or_default();
@@ -211,7 +216,7 @@ impl<'a> ElectionFacts<'a> {
         });
         let (mut shown, others): (Vec<_>, Vec<_>) = rounds
             .flatten()
-            .partition(|round| !round.is_trial || self.vote_of(round.asker) == Some(round.asker));
+            .partition(|round| !round.is_trial || self.is_candidate(round.asker));
         let is_refused = |round: &VoteRound<'_>| {
             round
                 .rpcs
@@ -280,6 +285,10 @@ impl<'a> ElectionFacts<'a> {
 
     pub(super) fn winner_event(&self, kind: EventKind) -> Option<&'a TraceEvent> {
         self.events_of_node(self.winner?, kind).next()
+    }
+
+    pub(super) fn is_candidate(&self, node: &str) -> bool {
+        self.candidacies.iter().any(|vote| vote.node == node)
     }
 
     pub(super) fn vote_of(&self, node: &str) -> Option<&'a str> {

@@ -150,6 +150,14 @@ fn a_minority_that_keeps_asking_is_one_short_story() {
 }
 
 #[test]
+fn a_node_that_asks_for_no_vote_is_no_candidate() {
+    let mut script = won_election_script();
+    let before = labels(&election_story(&script, 3, N2_WINS));
+    add_candidacy(&mut script, "n1");
+    assert_eq!(labels(&election_story(&script, 3, N2_WINS)), before);
+}
+
+#[test]
 fn a_single_node_elects_itself() {
     let mut script = TraceScript::default();
     add_candidacy(&mut script, "n1");
