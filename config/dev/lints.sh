@@ -11,8 +11,8 @@ test_lints() {
   need_rust
   need_component rustfmt fmt
   need_component clippy clippy
-  # Run these beside the other lints, which use only one processor.
-  ahead clippy clippy
+  # Run these beside the other lints, which use only one processor. With little memory, they take turns.
+  [ "$compilers" -lt 4 ] || ahead clippy clippy
   # With the page's folder and profile, the lints and the page share their compiled macros and build scripts.
   ahead wasm_clippy for_wasm clippy -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml
   check_without_compiling
@@ -23,6 +23,7 @@ test_lints() {
   step python-lint "Lints and types of the other tests in Python" \
     check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
   await wasm_clippy "Lints, wasm"
+  [ "$compilers" -ge 4 ] || ahead clippy clippy
   await clippy "Lints, native (their progress is in target/dev/clippy.log)"
 }
 

@@ -18,12 +18,11 @@ need_rust() {
   wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
   found=$(rustc --version | cut -d' ' -f2) || die "Rust has no toolchain. Run: rustup default stable"
   [ "$(echo "$found" | cut -d. -f2)" -ge "${wanted#*.}" ] || die "Wiber needs Rust $wanted or later, and this is $found. Run: rustup update stable"
-  if [ -n "${CARGO_BUILD_TARGET:-}" ] || grep -qs '^target *= *"' "${CARGO_HOME:-$HOME/.cargo}/config.toml"; then
-    die "./dev builds only for this machine. Run it without CARGO_BUILD_TARGET, and without build.target in cargo's config.toml."
-  fi
+  refuse_build_target
   need_wasm_target
   adopt_rustflags
   adopt_target_folder
+  need_disk_space
   fit_jobs_to_memory
   has_rust=1
 }
@@ -53,6 +52,21 @@ offer_rust() {
   if [ -t 0 ] && has curl; then read -r -p "Rust is missing. Install it with rustup (https://rustup.rs), in your home folder? [y/N] " answer || true; fi
   [[ $answer == [yY]* ]] || die "Rust is missing. Install it with rustup (https://rustup.rs), then run this again."
   curl --proto '=https' --tlsv1.2 -fsS https://sh.rustup.rs | sh -s -- -y || die "rustup could not be installed. See https://rustup.rs."
+}
+
+# Cargo reads a configuration in every folder above the workspace, and in its home.
+refuse_build_target() {
+  local folder file files=("${CARGO_HOME:-$HOME/.cargo}"/config{,.toml})
+  [ -z "${CARGO_BUILD_TARGET:-}" ] || die "./dev builds only for this machine. Run it without CARGO_BUILD_TARGET."
+  folder=$(pwd -P)
+  while [ -n "$folder" ]; do
+    folder=${folder%/*}
+    files+=("$folder"/.cargo/config{,.toml})
+  done
+  for file in "${files[@]}"; do
+    [ ! -f "$file" ] || awk '{ gsub(/[ \t]/, "") } /^\[/ { table = $0 } table $0 ~ /^(\[build\](#.*)?|build\.)target=/ { exit 1 }' "$file" ||
+      die "./dev builds only for this machine. Remove build.target from $file."
+  done
 }
 
 need_wasm_target() {
@@ -91,9 +105,15 @@ adopt_target_folder() {
     [ "$builds" -ef target ] || [ -e target/$folder ] || ln -s "$builds/$folder" target/$folder
   done
   [ "$builds" -ef target ] || [ -L target/debug ] || say "The programs go to $programs. target/debug is from an earlier build; remove it to get a link there"
-  if [ ! -d "$programs" ] && [ "$(df -Pk "$builds" | awk 'NR == 2 { print $4 }')" -lt 4000000 ]; then
-    die "A build needs 4 GB in $builds. Free some space, or set CARGO_TARGET_DIR to another disk."
-  fi
+}
+
+# What an interrupted build has left counts as room.
+need_disk_space() {
+  local room
+  room=$(df -Pk "$builds" | awk 'NR == 2 { print $4 }')
+  [[ ! -e $programs/wiber-gateway && $room -lt 4000000 ]] || return 0
+  [ ! -d "$programs" ] || room=$((room + $(du -sk "$programs" | cut -f1)))
+  [ "$room" -ge 4000000 ] || die "A build needs 4 GB in $builds. Free some space, or set CARGO_TARGET_DIR to another disk."
 }
 
 # Sets `compilers` to the number that may run at once. The largest needs 2.8 GB, and the others up to 1.8 GB.

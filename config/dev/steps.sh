@@ -14,8 +14,9 @@ refuse() { echo "dev: $* (see ./dev help)" >&2; exit 2; }
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
-# Prints the absolute form of a path that is relative to the caller's working directory.
-from_caller() { case $1 in /*) echo "$1" ;; *) echo "$caller_dir/$1" ;; esac; }
+# Prints the absolute form of a path that is relative to the caller's working directory. The shell leaves the `~`
+# of `--config=~/file` and of a quoted path alone.
+from_caller() { case $1 in /*) echo "$1" ;; [~]/*) echo "$HOME${1#?}" ;; *) echo "$caller_dir/$1" ;; esac; }
 
 # recorded NAME COMMAND...: runs the command, and records its wall and processor time.
 recorded() {
