@@ -12,7 +12,10 @@ more_targets="--bins --test sim --test time --test suite"
 # A Rust test moves from `main` to `more` if its name contains any of these strings.
 more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_disk random:: random_logs_ liveness:: restores::
   index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
-  $(printf 'released::format_%s:: ' 1 2 3 4)"
+  $(printf 'released::format_%s:: ' 1 2 3 4 5) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
+  consumers::tests::lanes:: consumers::tests::fates:: read::selection:: read::matching:: committed::tests:: generated_expressions
+  $(printf 'cluster::%s:: ' hung_disk configuration log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
+  app_port::recovery:: app_port::staleness:: slow_readers:: worker_loop:: lost_nodes::"
 # A Rust test belongs to the part `slow-rust` if its name contains any of these strings.
 slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
 # These tests of node/lab/sim are left out of every part of the test suite except `simulation`.
@@ -50,14 +53,15 @@ run_tests() {
 test_main() {
   need_schemathesis
   step unit "Unit tests" rust_tests --lib "$(skipping $more_rust $slow_rust)"
-  # These tests spend most of their time waiting.
-  ahead typescript typescript_tests
+  # Both of these spend much of their time waiting.
+  need_library_tools
+  ahead clients main_clients
   step rust "Tests with real nodes and gateways" rust_tests "$(main_targets)" "$(skipping $more_rust $slow_rust)"
-  await typescript "Testing the TypeScript library"
-  main_python_tests
+  await clients "Testing the TypeScript and Python libraries, and the main ways in a browser"
   step readme "Following the README" playwright_project readme
-  step browser "Browser tests of the main ways" playwright_project browser --grep @main
 }
+
+main_clients() { typescript_tests && main_python_tests && playwright_project browser --grep @main; }
 
 test_more() {
   need_schemathesis
@@ -168,16 +172,14 @@ test_page() {
 
 test_libraries() {
   step typescript "Testing the TypeScript library" typescript_tests
-  main_python_tests
+  need_library_tools
+  step python "Testing the Python library" main_python_tests
   more_libraries
   test_slow_libraries
   test_site
 }
 
-main_python_tests() {
-  need_library_tools
-  step python "Testing the Python library" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
-}
+main_python_tests() { python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"; }
 
 more_libraries() {
   need_library_tools
