@@ -16,6 +16,9 @@ more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_dis
   consumers::tests::lanes:: consumers::tests::fates:: read::selection:: read::matching:: committed::tests:: generated_expressions
   $(printf 'cluster::%s:: ' hung_disk configuration log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
   app_port::recovery:: app_port::staleness:: slow_readers:: worker_loop:: lost_nodes::"
+# So do these, each of which waits for a timeout of ten seconds.
+more_rust+=" head_that_never_ends no_node_comes_back ignores_a_stop cannot_set_up_its_queue learner_that_disappeared
+  lost_files_again a_failed_publish_is_answered an_unavailable_cluster_is_answered cluster_forms_when_all_nodes"
 # A Rust test belongs to the part `slow-rust` if its name contains any of these strings.
 slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
 # These tests of node/lab/sim are left out of every part of the test suite except `simulation`.
