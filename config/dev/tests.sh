@@ -57,14 +57,14 @@ test_main() {
   need_schemathesis
   step unit "Unit tests" rust_tests --lib "$(skipping $more_rust $slow_rust)"
   # Both of these spend much of their time waiting.
-  need_library_tools
   ahead clients main_clients
   step rust "Tests with real nodes and gateways" rust_tests "$(main_targets)" "$(skipping $more_rust $slow_rust)"
   await clients "Testing the TypeScript and Python libraries, and the main ways in a browser"
+  need_library_tools
   step readme "Following the README" playwright_project readme
 }
 
-main_clients() { typescript_tests && main_python_tests && playwright_project browser --grep @main; }
+main_clients() { typescript_tests && need_library_tools && main_python_tests && playwright_project browser --grep @main; }
 
 test_more() {
   need_schemathesis
