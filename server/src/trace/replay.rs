@@ -54,6 +54,8 @@ struct Teller<'a> {
     /// Those of them that are still to come.
     samples: VecDeque<(i64, &'a SuspicionSample)>,
     told_phi: f64,
+    /// The nodes that the frames show as frozen, and since when. `None` once an event has shown that a node runs again.
+    frozen_since: BTreeMap<String, Option<i64>>,
     /// The leaders' requests to append, by their ids.
     appends: BTreeMap<&'a str, &'a TraceEvent>,
     /// The topics and ids of the messages that publishers have sent.
@@ -95,6 +97,7 @@ impl TraceExcerpt {
                 .collect(),
             suspicions: Vec::new(),
             told_phi: 0.0,
+            frozen_since: BTreeMap::new(),
             appends: BTreeMap::new(),
             published: BTreeSet::new(),
             steps: Vec::new(),
@@ -132,7 +135,21 @@ impl<'a> Teller<'a> {
         self.suspect_before(until_us);
     }
 
+    /// A thawed node can change its role or its log before any frame says that it runs.
+    fn thaw_before(&mut self, event: &TraceEvent) {
+        let since_us = self.frozen_since.get(&event.node).copied().flatten();
+        if matches!(event.kind, EventKind::Role | EventKind::Append | EventKind::Fault)
+            && since_us.is_some_and(|since_us| event.corrected_us > since_us + FRAME_ERROR_US)
+        {
+            let nodes = nodes::with_returned(&self.nodes, &self.nodes, &[&event.node]);
+            let at_us = event.corrected_us;
+            self.advance_to(RecordedNodes { at_us, nodes });
+            self.frozen_since.insert(event.node.clone(), None);
+        }
+    }
+
     fn play(&mut self, event: &'a TraceEvent) {
+        self.thaw_before(event);
         let role = nodes::apply(&mut self.nodes, event);
         if let Some(rpc) = event.rpc.as_ref().filter(|rpc| rpc.kind == RpcKind::Append) {
             match (event.kind, rpc.leg) {
@@ -167,7 +184,15 @@ impl<'a> Teller<'a> {
         }
     }
 
-    fn advance_to(&mut self, frame: RecordedNodes) {
+    fn advance_to(&mut self, mut frame: RecordedNodes) {
+        for node in &mut frame.nodes {
+            if node.frozen {
+                let since_us = self.frozen_since.entry(node.id.clone());
+                node.frozen = since_us.or_insert(Some(frame.at_us)).is_some();
+            } else {
+                self.frozen_since.remove(&node.id);
+            }
+        }
         let changes = texts::of_changes(&self.nodes, &frame.nodes);
         self.nodes = nodes::merge(&self.nodes, frame.nodes);
         let has_begun = self

@@ -84,6 +84,26 @@ fn a_start_follows_the_commit_before_it_although_its_frame_seems_earlier() {
 }
 
 #[test]
+fn a_node_runs_again_before_it_acts_although_its_frames_say_so_later() {
+    let mut script = TraceScript::default();
+    script.add("n2", 300_000, EventKind::Role).detail = Some("follows n1 in term 2".to_owned());
+    let mut frames = [1, 2, 400_000, 500_000, 600_000].map(|at| frame(3, at));
+    for frame in &mut frames[1..4] {
+        frame.nodes[1].frozen = true;
+    }
+    let scene = Subject::Scene {
+        began_us: 0,
+        suspicions: Vec::new(),
+    };
+    let replay = script.excerpt(2, &[(2, "n1")]).replay(&scene, frames.into_iter());
+    let told: Vec<_> = replay.steps.iter().map(|step| &*step.sentence).collect();
+    assert_eq!(
+        told,
+        ["n2 is frozen.", "n2 runs again.", "n2 follows n1 in term 2."]
+    );
+}
+
+#[test]
 fn a_follower_whose_last_events_are_lost_has_the_entry_that_it_has_answered() {
     let mut script = TraceScript::default();
     script.add("n1", 100, EventKind::Append);
