@@ -187,7 +187,10 @@ impl Node {
             stream.write_all(answer.as_bytes()).await.unwrap();
             return;
         }
-        assert!(head[..length].starts_with(b"GET /events HTTP/1.1\r\n"));
+        // A connection can end before its request. A panic here would become the reason of this node's exit.
+        if !head[..length].starts_with(b"GET /events HTTP/1.1\r\n") {
+            return;
+        }
         let mut out = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n".to_owned();
         let mut said = 0;
         loop {
