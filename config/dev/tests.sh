@@ -238,6 +238,7 @@ count_passes() {
 }
 
 # typescript_tests [VARIABLES]
+# shellcheck disable=SC2120 # `step` passes them.
 typescript_tests() {
   build_typescript && env PATH="$binaries:$root/node/sdk/node_modules/.bin:$PATH" "$@" node --test node/sdk/build/*.test.mjs
 }
