@@ -132,7 +132,7 @@ pub struct MessengerContext {
     pub seen: RwSignal<u64>,
     /// The person's read marker when the conversation was opened, if later messages were unread.
     pub unread_after: RwSignal<Option<u64>>,
-    /// Whether a message on the screen was not written in a dashboard, and so can be a real user's.
+    /// Whether real users may take part: the gateway serves users, or a message was written outside a dashboard.
     pub has_users: RwSignal<bool>,
     /// The link to the topic that the two people normally share, if a different topic is open.
     pub sorted_href: Memo<String>,

@@ -187,7 +187,7 @@ impl Node {
             stream.write_all(answer.as_bytes()).await.unwrap();
             return;
         }
-        // A connection can end before its request. A panic here would become the reason of this node's exit.
+        // A client can disconnect without a request. Do not panic: the gateway would report that as the cause of an exit.
         if !head[..length].starts_with(b"GET /events HTTP/1.1\r\n") {
             return;
         }

@@ -127,7 +127,7 @@ impl<'a> ElectionFacts<'a> {
         let winner = roster.leader(term);
         let mut candidacies = events.clone();
         candidacies.retain(|event| event.kind == EventKind::Vote && event.peer.as_ref() == Some(&event.node));
-        // A node whose disk was rolled back can learn its own old vote from a peer, and stores it without standing.
+        // After its disk was rolled back, a node can learn its own old vote from a peer. That is not a new candidacy.
         candidacies.retain(|event| {
             winner == Some(event.node.as_str())
                 || (rpcs.iter()).any(|rpc| rpc.kind == RpcKind::Vote && rpc.from == event.node)
