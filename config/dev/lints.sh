@@ -38,12 +38,13 @@ check_without_compiling() {
   step tsc "Types of the browser tests" tsc --noEmit --project end2end
   step biome "Lints of the chat's benchmark and upgrade" check_end2end
   step client-deps "Dependencies of the client library" check_client_dependencies
+  step downloads "The names of the downloads of ./dev on each platform" config/dev/test-downloads
   if has micromamba; then
     need_conda actionlint "$tools/actionlint-$actionlint_version" "actionlint=$actionlint_version"
     step workflow "The workflows" "$tools/actionlint-$actionlint_version/bin/actionlint" .github/workflows/*.yml
     need_conda shellcheck "$tools/shellcheck-$shellcheck_version" "shellcheck=$shellcheck_version"
     step scripts "The scripts of ./dev" "$tools/shellcheck-$shellcheck_version/bin/shellcheck" \
-      --severity warning --exclude SC2048 --external-sources --check-sourced dev .ci/run .cargo/compile
+      --severity warning --exclude SC2048 --external-sources --check-sourced dev config/dev/test-downloads .ci/run .cargo/compile
   else
     say "Skipping the lints of the workflows and of the scripts: they need micromamba"
   fi
