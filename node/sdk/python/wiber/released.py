@@ -1,7 +1,7 @@
 """Keeps the module paths of version 0.4.0, which had no layers. Programs, pickles and stored errors contain them.
 
 Each old path, such as `wiber.errors`, names the same module object as its new path. So a patch of either reaches the
-library. Do not add new modules here.
+library. Type checkers find the old paths through the `.pyi` files of those names. Do not add new modules here.
 """
 
 import sys

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import timedelta
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from ..jobs.handle import JobHandle
 
 Seconds = float | timedelta
 
@@ -22,8 +25,8 @@ def seconds(time: Seconds) -> float:
 class WiberError(Exception):
     """The base of all errors."""
 
-    #: After `enqueue_many`, the `JobHandle` of each job that was stored before the error.
-    enqueued: Sequence[Any] = ()
+    #: After `enqueue_many`, the first jobs, which were stored before the error.
+    enqueued: Sequence[JobHandle] = ()
     #: Whether a handler that lets it pass is dead, because another attempt would be in vain or would repeat a step.
     _is_final = False
     #: For the error of a child, the join that a retry of the parent must mend.

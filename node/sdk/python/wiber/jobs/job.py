@@ -18,8 +18,8 @@ from .steps import Join, Step, Wait, enclosing, listing, note_stray
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from ..workers.queues import Queue
     from .children import TaskMessage
-    from .producer import Producer
 
 __all__ = ["CURRENT", "Job", "current_job"]
 T = TypeVar("T")
@@ -77,7 +77,7 @@ class Job(Record):
         self._signalled.wait(seconds(time))
         self.check()
 
-    def enqueue(self, queue: Producer | Message, data: Any = None, **options: Unpack[JobOptions]) -> None:
+    def enqueue(self, queue: Queue | Message, data: Any = None, **options: Unpack[JobOptions]) -> None:
         """Enqueues another job when the handler returns. The new job is stored in the same commit that finishes
         this job.
 

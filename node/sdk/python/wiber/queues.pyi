@@ -1,0 +1,2 @@
+# The path of this module in 0.4.0. See `released.py`.
+from .workers.queues import *
