@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from .message import JSON_TYPE, Encoded, encoded
 from .notices import SCALARS, warn_once
-from .trailer import MARK, POSITION, notes_after, notes_in, trailer_of
+from .trailer import MARK, POSITION, notes_after, notes_in, trailer_of, with_trailer
 
 Convert = Callable[[Any], Any]
 ALL_SET = "arrives with all of its fields marked as set"
@@ -293,7 +293,7 @@ def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
     sent, notes, trailer = dump_noted(what, codec, value, Notes(), _MAX_TYPE_NOTES_BYTES)
     # A string is usually stored as plain text, but only JSON can have a trailer.
     kind, body = (JSON_TYPE, _JSON.encode(sent).encode()) if trailer and isinstance(sent, str) else encoded(sent, what)
-    return kind + _PARAMETER + notes if notes else kind, body + trailer
+    return kind + _PARAMETER + notes if notes else kind, with_trailer(body, trailer)
 
 
 def type_with_notes(content_type: str | None, text: str | None, binary: str | None) -> str | None:

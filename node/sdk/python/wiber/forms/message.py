@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import copy
 import hashlib
 import itertools
 import json
@@ -14,13 +15,13 @@ from contextvars import ContextVar
 from datetime import datetime, timezone
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from . import tracing
 from .errors import Refused, Seconds, seconds
 from .finality import validating
 from .notices import change_in, warn_once
-from .trailer import notes_after
+from .trailer import fitted, notes_after, with_trailer
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -193,6 +194,18 @@ def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
     return (int.from_bytes(text, "big") ^ int.from_bytes(mask, "big")).to_bytes(len(text), "big")
 
 
+def options_for_form(options: str, body: bytes, form: bytes) -> str:
+    """Returns the options of a job's command for another form of its `body`, because the mask of its notes depends
+    on the body.
+    """
+    headers = {name: unquote(value) for name, value in re.findall(r"--header (\S+?)=(\S*)", options)}
+    if not (own := tracing.own_of(headers)):
+        return options
+    text = _masked(base64.urlsafe_b64decode(own), headers.get(JOB_NAME), body)
+    remasked = base64.urlsafe_b64encode(_masked(text, headers.get(JOB_NAME), form)).decode()
+    return options.replace(quote(own), quote(remasked))
+
+
 def notes_of(job: Message | Record) -> str | None:
     if notes := notes_after(job.body if isinstance(job, Message) else job.text):
         return notes
@@ -325,6 +338,21 @@ class Message:
         """The approximate size of the message in a batch, in bytes, without its id."""
         return len(self.body) + len(self._options) + len(self.terms)
 
+    def _in_form(self, body: bytes) -> Message:
+        """Returns the message with `body`, which differs from its own body at most in the trailer."""
+        if body == self.body:
+            return self
+        other = copy.copy(self)
+        other.body = body
+        other._options = options_for_form(self._options.decode(), self.body, body).encode()
+        return other
+
+    def _fitted(self, room: int) -> Message:
+        """Returns a job without its trailer if its body has more than `room` bytes. Other messages have none."""
+        if len(self.body) <= room or not self.declaration:
+            return self
+        return self._in_form(fitted(self.body, room, f"a job of {self.topic}"))
+
     def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
         """Returns the command that stores the message: `ENQUEUE` for a job, otherwise `PUBLISH`.
 
@@ -350,10 +378,11 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
-    trailer = b""
+    body = None
     if (call := CALL.get()) and call.task == name:
         # A subclass may have replaced the arguments with data that is not JSON.
-        trailer = call.trailer if isinstance(data, dict) else b""
+        if call.trailer and isinstance(data, dict):
+            body = with_trailer(encoded(data, f"the data for {queue}")[1], call.trailer)
         # Remove the library's own headers, because a handler may pass on the headers of its own job.
         headers = rest["headers"] = tracing.without_own(rest["headers"])
         headers.pop(JOB_CALL, None)
@@ -363,11 +392,11 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
             # The caller chose the id, so the same job with different metadata (`notes`) must still count as a
             # duplicate. So put the metadata into the trace header, the only header that the duplicate check ignores.
             text = _NOTES_MAGIC + base64.urlsafe_b64decode(f"{call.notes}==")
-            body = encoded(data, f"the data for {queue}")[1] + trailer
+            body = body or encoded(data, f"the data for {queue}")[1]
             own = base64.urlsafe_b64encode(_masked(text, name, body)).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)
     message = Message(queue, data, **rest)
-    message.body += trailer
+    message.body = body or message.body
     message.declaration, message.terms = declaration, terms_of(options) if options else b""
     message._given = options
     return message

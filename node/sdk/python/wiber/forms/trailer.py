@@ -5,6 +5,10 @@ value, so other languages and older versions of this library still read the same
 
 The trailer is a part of the data, by which the cluster recognises a repeated job or child. So every machine must write
 the same bits. That rules out zlib, whose output differs between its implementations.
+
+One call can therefore have several *forms*: 0.4.0 wrote no trailer, and 0.5.0 wrote only *keyed* ones. A keyed trailer
+repeats the keys of the JSON at several times their size. If that makes it long, this version writes a *numbered*
+trailer, which names each member of an object by its position.
 """
 
 from __future__ import annotations
@@ -12,7 +16,10 @@ from __future__ import annotations
 import base64
 import json
 import re
+from collections.abc import Iterator
 from typing import Any
+
+from .notices import warn_once
 
 #: The position of an item in the key of a note.
 POSITION = re.compile(r"(?<=/)(0|[1-9][0-9]{0,5})(?=[/:])")
@@ -26,8 +33,9 @@ def _bits(raw: bytes) -> str:
     return f"{int.from_bytes(raw, 'big'):0{8 * len(raw)}b}"
 
 
-#: Each trailer begins with this, which tells it from other white space.
-_MAGIC = _bits(b"wiber").encode().translate(_TO_SPACE)
+#: Each trailer begins with one of these, which tells it from other white space. 0.5.0 knows only the first.
+_KEYED = _bits(b"wiber").encode().translate(_TO_SPACE)
+_NUMBERED = _bits(b"wibe#").encode().translate(_TO_SPACE)
 
 
 def _compress(text: bytes) -> str:
@@ -66,7 +74,7 @@ def trailer_of(notes: dict[str, Any]) -> bytes:
             parts[at], last[at] = int(parts[at]) - last.get(at, 0), int(parts[at])
         entries.append([parts, fact])
     bits = _bits(MARK) + _compress(json.dumps(entries, separators=(",", ":")).encode())
-    return _MAGIC + (bits + "0" * (-len(bits) % 8)).encode().translate(_TO_SPACE)
+    return _KEYED + (bits + "0" * (-len(bits) % 8)).encode().translate(_TO_SPACE)
 
 
 def notes_in(raw: bytes) -> dict[str, Any]:
@@ -79,11 +87,94 @@ def notes_in(raw: bytes) -> dict[str, Any]:
     return notes
 
 
+def _paths(value: Any, keyed: str = "", numbered: str = "#") -> Iterator[tuple[str, str]]:
+    """Yields the path of each part of a JSON value in two ways: by keys, as in notes, and by positions."""
+    yield keyed, numbered
+    if isinstance(value, list):
+        for at, item in enumerate(value):
+            yield from _paths(item, f"{keyed}/{at}", f"{numbered}/{at}")
+    elif isinstance(value, dict):
+        for at, (key, item) in enumerate(value.items()):
+            yield from _paths(item, f"{keyed}/{key}", f"{numbered}/{at}")
+
+
+def _renamed(notes: dict[str, Any], new_paths: dict[str, str]) -> dict[str, Any]:
+    renamed = {}
+    for key, fact in notes.items():
+        path, colon, kind = key.rpartition(":")
+        renamed[new_paths[path] + colon + kind if path and path in new_paths else key] = fact
+    return renamed
+
+
+def _raw(spaces: bytes) -> bytes:
+    return int(spaces.translate(_TO_BITS), 2).to_bytes((len(spaces) + 7) // 8, "big")
+
+
+def _split(body: bytes) -> tuple[bytes, bytes]:
+    """Returns what precedes the trailer of `body`, and the trailer, which can be empty."""
+    end = len(body.rstrip(b" \t"))
+    starts = [at for magic in (_KEYED, _NUMBERED) if (at := body.find(magic, end, -1)) >= 0]
+    start = min(starts, default=len(body))
+    return body[:start], body[start:]
+
+
+def _keyed_notes(json_text: bytes, numbered_trailer: bytes) -> dict[str, Any]:
+    notes = notes_in(_raw(numbered_trailer.removeprefix(_NUMBERED)))
+    return _renamed(notes, {numbered: keyed for keyed, numbered in _paths(json.loads(json_text))})
+
+
+def with_trailer(json_text: bytes, keyed_trailer: bytes) -> bytes:
+    """Appends the result of `trailer_of`, or its numbered form if that saves much."""
+    if 2 * len(keyed_trailer) <= len(json_text):
+        return json_text + keyed_trailer
+    notes = notes_in(_raw(keyed_trailer.removeprefix(_KEYED)))
+    numbered = trailer_of(_renamed(notes, dict(_paths(json.loads(json_text)))))
+    # Prefer the keyed trailer, because 0.5.0 reads it.
+    if len(keyed_trailer) <= 2 * len(numbered):
+        return json_text + keyed_trailer
+    cause = "the details of a large dict do not fit into a header, and a Python library before 0.6.0 ignores them"
+    warn_once(f"{cause}; upgrade any such library that reads this value")
+    return json_text + _NUMBERED + numbered.removeprefix(_KEYED)
+
+
+def trailer_size(body: bytes) -> int:
+    return len(_split(body)[1])
+
+
+def has_trailer(body: bytes) -> bool:
+    return trailer_size(body) > 0
+
+
+def fitted(body: bytes, room: int, what: str) -> bytes:
+    """Returns `body` without its trailer if it has more than `room` bytes. Details never make a value too large."""
+    if len(body) <= room or not has_trailer(body):
+        return body
+    warn_of_dropped_trailer(what)
+    return _split(body)[0]
+
+
+def warn_of_dropped_trailer(what: str) -> None:
+    effect = "so it arrives without them, for example with all fields of its models marked as set"
+    warn_once(f"{what} has no room for its details, {effect}; if that matters, make it smaller")
+
+
+def other_forms(body: bytes) -> list[bytes]:
+    """Returns the other bodies that a release has written for the same value. The one without a trailer is last."""
+    json_text, trailer = _split(body)
+    if trailer.startswith(_NUMBERED):
+        return [json_text + trailer_of(_keyed_notes(json_text, trailer)), json_text]
+    return [json_text] if trailer else []
+
+
 def notes_after(json_text: str | bytes) -> str | None:
     """Returns the packed notes in the trailer of `json_text`, or `None` if it has no trailer."""
     if isinstance(json_text, str):
         json_text = json_text.encode() if json_text.endswith((" ", "\t")) else b""
-    if not (bits := json_text[len(json_text.rstrip(b" \t")) :].partition(_MAGIC)[2]):
+    json_text, trailer = _split(json_text)
+    if not trailer:
         return None
-    raw = int(bits.translate(_TO_BITS), 2).to_bytes((len(bits) + 7) // 8, "big")
+    if trailer.startswith(_NUMBERED):
+        raw = json.dumps(_keyed_notes(json_text, trailer)).encode()
+    else:
+        raw = _raw(trailer.removeprefix(_KEYED))
     return base64.urlsafe_b64encode(raw).decode().rstrip("=")

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from ..forms.errors import TooLarge
 from ..forms.message import MAX_BATCH, Message
+from ..forms.trailer import fitted, trailer_size
 
 _MIB = 1 << 20
 
@@ -18,6 +19,12 @@ class Limits(NamedTuple):
 
     messages: int = MAX_BATCH
     message_bytes: int = 8 * _MIB
+
+    def admit(self, message: Message, what: str) -> Message:
+        """Returns `message` in a form that fits. Raises `TooLarge` if it has none."""
+        message = message._fitted(self.message_bytes)
+        self.check(message.body, what)
+        return message
 
     def check(self, body: bytes, what: str) -> None:
         if len(body) > self.message_bytes:
@@ -39,17 +46,34 @@ class Batch:
 
     def add(self, *messages: Message) -> None:
         """Adds all of the messages, or none."""
-        for message in messages:
-            self._limits.check(message.body, f"a message to {message.topic}")
+        added = [self._limits.admit(message, f"a message to {message.topic}") for message in messages]
         if len(self.messages) + len(messages) > self._limits.messages:
             raise self._full(f"{self._limits.messages} messages")
-        self.reserve(sum(map(_content_bytes, messages)))
-        self.messages += messages
+        if sum(map(_content_bytes, added)) > self._room:
+            added = [message._fitted(0) for message in added]
+        self.reserve(sum(map(_content_bytes, added)))
+        self.messages += added
+
+    def reserve_value(self, body: bytes, what: str) -> bytes:
+        """Reserves room for the value of a step, and returns `body` in a form that fits."""
+        body = fitted(body, min(self._limits.message_bytes, self._room), "the value of a step")
+        self._limits.check(body, what)
+        self.reserve(len(body))
+        return body
 
     def reserve(self, size: int) -> None:
-        if self._bytes + size > (limit := _MIB + max(self._limits.message_bytes, _MIB)):
-            raise self._full(f"{limit} bytes")
+        """Reserves `size` bytes. If they are lacking, the messages first lose their trailers."""
+        if size > self._room:
+            trailer_bytes = sum(trailer_size(message.body) for message in self.messages if message.declaration)
+            if size > self._room + trailer_bytes:
+                raise self._full(f"{self._bytes + self._room} bytes")
+            self.messages[:] = [message._fitted(0) for message in self.messages]
+            self._bytes -= trailer_bytes
         self._bytes += size
+
+    @property
+    def _room(self) -> int:
+        return _MIB + max(self._limits.message_bytes, _MIB) - self._bytes
 
     def _full(self, limit: str) -> TooLarge:
         advice = "for more jobs, use job.join(name, messages, wait=False)"

@@ -14,7 +14,7 @@ from ..connections import threads
 from ..connections.cluster import no_older_form
 from ..connections.threads import blocking, on_loop
 from ..forms.errors import Denied, Refused, ResultMissing, Seconds, seconds
-from ..forms.message import escaped, label, line
+from ..forms.message import JSON_TYPE, escaped, label, line
 from ..forms.notices import warn_once
 from ..forms.records import (
     JobFields,
@@ -27,6 +27,7 @@ from ..forms.records import (
     result_type_of,
     step_of,
 )
+from ..forms.trailer import fitted, other_forms
 from ..messages import compat
 from ..messages.client import Client
 from .children import Children
@@ -34,6 +35,7 @@ from .step_values import dump_by_class
 
 __all__ = ["JobHandle", "State"]
 _MAX_SIGNAL_BYTES = 256 << 10
+_OTHER_SIGNAL = "has a signal of this name with other data"
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -171,9 +173,28 @@ class JobHandle(Generic[T_co]):
         already sent with other data.
         """
         kind, body = dump_by_class("the data of a signal", data)
+        is_json = kind.startswith(JSON_TYPE)
+        if is_json:
+            body = fitted(body, _MAX_SIGNAL_BYTES, "the data of a signal")
         if len(body) > _MAX_SIGNAL_BYTES:
             raise Refused("too_large: a signal has at most 256 KiB; store the data elsewhere, and send its name")
-        options = {} if data is None else {"type": kind, "data": quote(body) or None}
+        try:
+            await self._signal(name, None if data is None else kind, body)
+        except Refused as error:
+            if not (is_json and _OTHER_SIGNAL in str(error)):
+                raise
+            # An earlier release may have sent this signal in another form.
+            for form in other_forms(body):
+                try:
+                    if len(form) <= _MAX_SIGNAL_BYTES:
+                        return await self._signal(name, kind, form)
+                except Refused as other:
+                    if _OTHER_SIGNAL not in str(other):
+                        raise
+            raise
+
+    async def _signal(self, name: str, content_type: str | None, body: bytes) -> None:
+        options = {"type": content_type, "data": quote(body) or None} if content_type else {}
         if not await self._ask_steps("SIGNAL", name=escaped(label(name, "a signal's name"), "a name"), **options):
             raise Refused(f"signal_refused the job {self.id} of {self.queue} is unknown, or not stored yet")
 

@@ -15,7 +15,7 @@ from ..forms import tracing
 from ..forms.errors import Refused, WiberError
 from ..forms.message import CALL, JobOptions, Message, job_message, word
 from ..forms.notices import is_overridden, warn_once
-from ..messages.store import Stored, pieces, store
+from ..messages.store import Stored, may_be_repeat, pieces, store
 from . import middleware
 from .handle import JobHandle
 from .outbox import writing
@@ -209,13 +209,16 @@ class Producer(Steering):
                     [self._handle(client, job) for job in await store(client._cluster, piece, False)]
                 )
             except WiberError as error:
-                if not (isinstance(error, Refused) and error.code == "already_stored" and len(piece) > 1):
+                has_duplicate = isinstance(error, Refused) and (
+                    error.code == "already_stored" or may_be_repeat(piece, error)
+                )
+                if not (has_duplicate and len(piece) > 1):
                     if isinstance(error, Refused) and (error.index is not None or len(piece) == 1):
                         error.index = len(enqueued) + (error.index or 0)
                     error.enqueued = enqueued
                     raise
-            # Send each half separately, to isolate the duplicate. Before log format 5, the cluster refuses a whole
-            # batch if one job in it is a duplicate.
+            # Send each half separately, to isolate the duplicate. The cluster refuses a whole batch for one duplicate
+            # before log format 5, or if an earlier release wrote that job in another form.
             await add(piece[: len(piece) // 2])
             await add(piece[len(piece) // 2 :])
 

@@ -92,6 +92,14 @@ def document_of(value: Encoded) -> dict[str, Any]:
         return {"content_type": value[0], "base64": base64.b64encode(value[1]).decode()}
 
 
+def body_of(document: Mapping[str, Any]) -> bytes | None:
+    """Reverses `document_of`. Returns `None` if the document has no value."""
+    if document.get("base64") is not None:
+        return base64.b64decode(document["base64"])
+    text: str | None = document.get("text")
+    return None if text is None else text.encode()
+
+
 def value_of(step: Mapping[str, Any]) -> Any:
     return decoded(step.get("content_type"), step.get("text"), step.get("base64"))
 

@@ -182,9 +182,8 @@ class Step:
         """Stores the step's value, and returns a future that resolves to the stored document. If another worker
         stored the step first, the document contains that worker's value.
         """
-        sent = step_values.dump(self.title, self._codec, value)
-        self.job._limits.check(sent[1], f"the value of {self.title}")
-        self._batch.reserve(len(sent[1]))
+        content_type, body = step_values.dump(self.title, self._codec, value)
+        sent = content_type, self._batch.reserve_value(body, f"the value of {self.title}")
         write = Write("step", self._name, {"ran": ms(threads.now() - self._began)}, sent, self._batch.messages)
 
         async def store() -> Any:
@@ -331,7 +330,7 @@ class Join(_Sleeper):
         """
         if not (isinstance(child, Message) and child.declaration):
             raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")
-        self._passage.job._limits.check(child.body, "a child")
+        child = self._passage.job._limits.admit(child, "a child")
         is_full = len(self._piece) == MAX_BATCH or (self._piece and self._bytes + child.size > PIECE_BYTES)
         piece = self._take_piece(has_more=True) if is_full else None
         self._piece.append(child)

@@ -7,12 +7,14 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ..connections.cluster import Cluster
-from ..forms.errors import OutcomeUnknown
+from ..forms.errors import OutcomeUnknown, Refused
 from ..forms.message import MAX_BATCH, Message, joined, needs_of, new_id
+from ..forms.trailer import has_trailer, other_forms
 from . import compat
 
 #: Half of the smallest limit for the size of a batch.
 PIECE_BYTES = 1 << 20
+_TOO_LARGE = ("too_large", "usage: a batch has at most")
 
 
 class Stored(NamedTuple):
@@ -41,8 +43,41 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
 async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicates: bool) -> list[Stored]:
     """Stores the messages in one commit.
 
-    If `refuses_duplicates` is true, the cluster refuses the whole batch when a job's id is already in use.
+    If `refuses_duplicates` is true, the cluster refuses the whole batch when a job's id is already in use. Otherwise
+    the caller must split a batch for which `may_be_repeat` holds.
+
+    A job loses its trailer if only that makes it too large. If its id is taken, the forms in which earlier releases
+    wrote the same call are tried, so that a repeat is a duplicate.
     """
+    sent = list(messages)
+    untried: dict[int, list[bytes]] = {}
+    while True:
+        try:
+            return await _commit(cluster, sent, refuses_duplicates)
+        except Refused as error:
+            at = error.index or 0
+            is_too_large = str(error).startswith(_TOO_LARGE)
+            if may_be_repeat(messages, error) and (refuses_duplicates or len(sent) == 1):
+                untried.setdefault(at, other_forms(sent[at].body))
+            elif not is_too_large:
+                raise
+            if untried.get(at):
+                sent[at] = messages[at]._in_form(untried[at].pop(0))
+            elif is_too_large and any(has_trailer(job.body) for job in sent if job.declaration):
+                sent = [job._fitted(0) for job in sent]
+            else:
+                raise
+
+
+def may_be_repeat(messages: Sequence[Message], error: Refused) -> bool:
+    """Returns whether `error` may only mean that an earlier release has stored one of the jobs in another form."""
+    if error.code != "id_conflict":
+        return False
+    message = messages[error.index or 0]
+    return bool(message.declaration) and has_trailer(message.body)
+
+
+async def _commit(cluster: Cluster, messages: Sequence[Message], refuses_duplicates: bool) -> list[Stored]:
     ids = tuple(message.id or new_id() for message in messages)
     if cluster.capture:
         for message in messages:

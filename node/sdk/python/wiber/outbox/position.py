@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from ..connections.cluster import Cluster, Request, no_older_form
 from ..forms.errors import Denied, OutcomeUnknown, Refused, WiberError
-from ..forms.message import RESULT_TTL, line, required
+from ..forms.message import RESULT_TTL, line, options_for_form, required
+from ..forms.trailer import other_forms, warn_of_dropped_trailer
 
 TOPIC = "wiber.outbox"
 _DELAY = re.compile(r" --delay (\d+)")
@@ -47,6 +48,10 @@ class Row(NamedTuple):
             and "\n" not in self.declaration + self.options + self.terms
             and not isinstance(self.body, str)
         )
+
+    def in_form(self, body: bytes) -> Row:
+        """Returns the row with `body`, which differs from its own body only in the trailer."""
+        return self._replace(options=options_for_form(self.options, bytes(self.body), body), body=body)
 
     def command(self, verb: str) -> bytes:
         # Convert the delay to an absolute time, counted from the row's insertion. Every retry then sends the same time,
@@ -115,6 +120,23 @@ class Position:
             raise Refused("id_expired: the cluster cannot tell whether it has stored this numbered id") from None
         self._offset = int(answer.lines[1].split()[3])
 
+    async def advance_in_other_form(self, row: Row, error: Refused) -> None:
+        """Stores `row`, which was refused with `error`, in another form of its job, if that can help. Otherwise
+        raises the last refusal.
+        """
+        forms = other_forms(bytes(row.body))
+        if forms and error.code == "too_large":
+            warn_of_dropped_trailer(f"a job of {row.queue}")
+            forms = forms[-1:]
+        for form in forms:
+            if error.code not in ("id_conflict", "too_large"):
+                break
+            try:
+                return await self.advance([row.in_form(form)])
+            except Refused as other:
+                error = other
+        raise error
+
     async def is_duplicate(self, row: Row, error: Refused) -> bool:
         """Returns whether the refusal only means that the cluster has already stored this job."""
         if error.code != "id_conflict":
@@ -134,4 +156,4 @@ class Position:
                 raise
             return False
         text = (answer.document or {}).get("text")
-        return text is not None and text.encode() == bytes(row.body)
+        return text is not None and text.encode() in (bytes(row.body), *other_forms(bytes(row.body)))

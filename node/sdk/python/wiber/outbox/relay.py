@@ -17,10 +17,11 @@ from ..connections.threads import blocking
 from ..forms import tracing
 from ..forms.errors import Denied, Refused, Seconds, WiberError, seconds
 from ..forms.message import MAX_BATCH
+from ..forms.trailer import has_trailer
 from ..jobs.outbox.drivers import RELAYING, Database, database_of
 from ..jobs.outbox.reports import Reports, log
 from ..messages.client import Client, default_client
-from ..workers.runner import UNSTARTED
+from ..workers.runner import UNSTARTED as UNSTARTED  # noqa: PLC0414 - 0.4.0 defined it here.
 from .position import Listed, Position, Row
 from .table import WAITING, first_state
 
@@ -196,7 +197,7 @@ class _Mover:
             self._set_aside(rows[0], "the row was not written by `enqueue`")
             return 0
         try:
-            blocking(self._position.advance)(rows)
+            self._advance(self._position, rows)
         except Refused as error:
             if error.index == 0 and error.code == "key_mismatch":
                 self._settle(blocking(self._position.read)())
@@ -208,6 +209,15 @@ class _Mover:
             self._settle([row[:2] for row in rows])
             self._limit = min(2 * self._limit, _MAX_ROWS)
         return 0
+
+    @staticmethod
+    def _advance(position: Position, rows: list[Row]) -> None:
+        try:
+            blocking(position.advance)(rows)
+        except Refused as error:
+            if len(rows) > 1:
+                raise
+            blocking(position.advance_in_other_form)(rows[0], error)
 
     def _check(self) -> Position:
         """Checks that the table and the cluster belong together, and does the periodic maintenance."""
@@ -292,6 +302,9 @@ class _Mover:
         row = rows[0]
         if len(rows) > 1 and error.index != 1:
             self._limit = error.index - 1 if error.index else len(rows) // 2
+        elif len(rows) > 1 and has_trailer(bytes(row.body)):
+            # Send the row alone, so that its other forms are tried.
+            self._limit = 1
         elif error.index == 0:
             raise error
         elif blocking(position.is_duplicate)(row, error):

@@ -19,6 +19,7 @@ from ..connections.cluster import log
 from ..forms import sentry, tracing
 from ..forms.errors import Defer, JobCancelled, TimedOut
 from ..forms.message import RESULT_TTL, Encoded, encoded
+from ..forms.trailer import fitted
 from ..jobs import middleware
 from ..jobs.job import CURRENT, Job
 from ..jobs.passage import Passage
@@ -206,6 +207,9 @@ class _Attempt(Running):
             return None
         try:
             result = self.task._dump_result(value) if self.task else encoded(value, f"a result of {self._job.topic}")
+            if self.task:
+                what = f"the result of the task {self.task.name}"
+                result = result[0], fitted(result[1], self._job._limits.message_bytes, what)
             if len(result[1]) <= _MAX_RESULT_BYTES:
                 return result
             problem = f"too_large: the value has more than {_MAX_RESULT_BYTES} bytes"

@@ -26,6 +26,7 @@ from ..forms.notices import warn_once
 from ..jobs.step_requests import Find, ReadChildren, Report, StepRequest, Write, WriteProgress
 from . import refusals
 from .exclusion import warn_of_dropped_successor
+from .relisting import relisted
 
 if TYPE_CHECKING:
     from .lease import Lease
@@ -57,6 +58,11 @@ class Journal:
         if isinstance(request, Find):
             return await self._find(request)
         if isinstance(request, Write):
+            if request.kind == "join":
+                *parts, request = await relisted(self._ask, self._job.topic, request)
+                for part in parts:
+                    if await self._write(part) == "known":
+                        return "known"
             if request.may_sleep:
                 return await self._write_staying(request)
             return await (self._store if request.kind == "step" else self._write)(request)
