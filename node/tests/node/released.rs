@@ -8,6 +8,7 @@ pub(crate) mod format_3;
 pub(crate) mod format_4;
 pub(crate) mod format_5;
 pub(crate) mod format_6;
+pub(crate) mod format_7;
 
 use std::{fs, path::Path};
 

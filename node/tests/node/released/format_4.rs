@@ -112,7 +112,7 @@ pub(super) fn ask_json(conn: &mut Conn, command: &str) -> Value {
 }
 
 #[track_caller]
-fn assert_each_includes(found: &Value, expected: &Value) {
+pub(super) fn assert_each_includes(found: &Value, expected: &Value) {
     let [found, expected] = [found, expected].map(|list| list.as_array().expect("a list"));
     assert_eq!(found.len(), expected.len(), "{found:?}");
     for (found, expected) in found.iter().zip(expected) {

@@ -29,7 +29,7 @@ fn the_folders_of_a80f61d9_are_kept_and_stay_in_their_log_format() {
 fn the_folders_of_a80f61d9_and_a_new_backup_are_kept_in_the_newest_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.switch_format();
-    check_jobs(&cluster);
+    check_jobs(&cluster, ARCHIVE);
     check_restored(&restored_from(cluster, 3));
 }
 
@@ -42,20 +42,23 @@ fn a_backup_by_a80f61d9_is_restored() {
 /// Compares each node's answers with those of the release, then continues to work with the data.
 pub(crate) fn check_released_data(cluster: &Cluster) {
     format_4::check_folders(cluster, ARCHIVE, TOPICS);
-    check_jobs(cluster);
+    check_jobs(cluster, ARCHIVE);
     continue_jobs(cluster);
 }
 
 fn check_restored(cluster: &Cluster) {
     format_4::check_with(cluster, ARCHIVE, TOPICS, acknowledge_by_offset);
-    check_jobs(cluster);
+    check_jobs(cluster, ARCHIVE);
     continue_jobs(cluster);
 }
 
-fn check_jobs(cluster: &Cluster) {
-    let expected = expected_json(ARCHIVE);
+pub(super) fn check_jobs(cluster: &Cluster, archive: &str) {
+    let expected = expected_json(archive);
     let answers = expected["answers"].as_object().expect("answers");
-    let jobs: Vec<_> = answers.iter().filter(|(name, _)| name.contains('/')).collect();
+    let jobs: Vec<_> = answers
+        .iter()
+        .filter(|(name, _)| name.starts_with("shop"))
+        .collect();
     assert_eq!(jobs.len(), 18);
     for at in cluster.running() {
         let conn = &mut cluster.conn(at);
@@ -68,7 +71,7 @@ fn check_jobs(cluster: &Cluster) {
     }
 }
 
-fn continue_jobs(cluster: &Cluster) {
+pub(super) fn continue_jobs(cluster: &Cluster) {
     let conn = &mut cluster.conn(cluster.wait_for_leader());
     ask_json(conn, "WORKER new --steps");
     for ending in NAME_SUFFIXES {

@@ -21,29 +21,31 @@ fn the_markers_of_75adc23c_move_into_rows_and_into_a_new_backup() {
     check_released_data(&cluster);
     cluster.await_log_format(6);
     cluster.switch_format();
-    check_lists(&cluster);
+    check_lists(&cluster, ARCHIVE);
     wait_for("the rows of four conversations", TIMEOUT, || {
         let (_, metrics) = cluster.get(0, "/metrics")?;
         metrics.contains("\nwiber_participants 8\n").then_some(())
     });
-    check_lists(&cluster);
-    check_lists(&restored_from(cluster, 1));
+    check_lists(&cluster, ARCHIVE);
+    check_lists(&restored_from(cluster, 1), ARCHIVE);
 }
 
 #[test]
 fn a_backup_by_75adc23c_is_restored() {
     let unpacked = unpack_released(ARCHIVE);
-    check_lists(&restored_from_file(&unpacked.path().join("backup.wiber"), 1));
+    let cluster = restored_from_file(&unpacked.path().join("backup.wiber"), 1);
+    check_lists(&cluster, ARCHIVE);
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
 pub(crate) fn check_released_data(cluster: &Cluster) {
     format_4::check_folders(cluster, ARCHIVE, TOPICS);
-    check_lists(cluster);
+    check_lists(cluster, ARCHIVE);
 }
 
-fn check_lists(cluster: &Cluster) {
-    let (expected, mut rows) = (expected_json(ARCHIVE), Vec::new());
+pub(super) fn check_lists(cluster: &Cluster, archive: &str) {
+    let expected = expected_json(archive);
+    let mut rows = Vec::new();
     for ending in NAME_SUFFIXES {
         let lists = expected["answers"][format!("people{ending}")]["lists"].as_array();
         rows.extend(lists.expect("lists").iter().filter_map(Value::as_array).flatten());
