@@ -2,7 +2,9 @@
 # The tests that take too long for `./dev test --all`, or need other builds.
 
 # Every later version must run beside these releases, and open their data.
-releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c"
+releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9 75adc23c 13e8c139"
+# Today's libraries must pass the unchanged tests of these releases, and keep their surfaces.
+library_releases="75adc23c 13e8c139"
 
 # Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {
@@ -132,7 +134,10 @@ upgrade() {
   begin
   need_rust
   for release in ${*:-$releases}; do upgrade_from "$release"; done
-  if [[ " ${*:-$releases} " == *" ${releases##* } "* ]]; then test_as_released "${releases##* }"; fi
+  for release in ${*:-$releases}; do
+    release=$(git rev-parse --short=8 "$release^{commit}")
+    if [[ " $library_releases " == *" $release "* ]]; then test_as_released "$release"; fi
+  done
   finish
 }
 
@@ -163,19 +168,23 @@ unpack_released_tests() {
     (cd "$tree" && build_typescript)
 }
 
-# excused LANGUAGE: prints the excused tests of that language, one on each line.
-excused() { sed -n "s/^$1 //p" "$root/config/dev/excused-tests.txt"; }
+# excused SDK LANGUAGE: prints the excused tests of that language in the release that SDK was made of, one on each line.
+excused() {
+  local tree=${1%/node/sdk}
+  sed -n "s/^${tree##*/tests-} $2 //p" "$root/config/dev/excused-tests.txt"
+}
 
+# released_typescript_tests SDK [OPTIONS]
 released_typescript_tests() {
   local titles
-  titles=$(excused typescript | sed 's/[][\\.*+?^$(){}|/]/\\&/g' | paste -sd '|' -)
+  titles=$(excused "$1" typescript | sed 's/[][\\.*+?^$(){}|/]/\\&/g' | paste -sd '|' -)
   # Node 20 has no option that skips a test, so the pattern matches every other title. It must not match the name of the
   # root of all tests, because newer versions would then run everything.
   (cd "$1/../.." && PATH="$binaries:$PATH" node --test --test-name-pattern "^(?!($titles|<root>)\$)" "${@:2}" node/sdk/build/*.test.mjs)
 }
 
 # Two files are no tests of the libraries: `test_manual.py` installs the release's packages by its manual, and
-# `test_surfaces.py` reads the sources of the release before it.
+# `test_surfaces.py` reads the sources of the releases before it.
 released_python_tests() {
   released_pytest "$1" tests --ignore=tests/test_{manual,surfaces,django}.py "${@:2}"
 }
@@ -186,7 +195,7 @@ released_django_tests() { WIBER_FRAMEWORKS=1 released_pytest "$1" tests/test_dja
 # released_pytest SDK ARGS
 released_pytest() {
   local skipped
-  skipped=$(excused python | sed 's|^|--deselect=tests/|')
+  skipped=$(excused "$1" python | sed 's|^|--deselect=tests/|')
   (cd "$1" && WIBER_BINARIES=$binaries WIBER_DRIVER=$programs/examples/scenario-driver \
     pytest --quiet -p no:cacheprovider --rootdir . $skipped "${@:2}")
 }
@@ -201,7 +210,10 @@ upgrade_from() {
     format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
   fi
   [ "$format" -ge 4 ] || skipped="--skip since_format_4"
-  for other in 1 2 3 4 5 6; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
+  # A test `from_format_N` opens the sample data of the release with that format.
+  for other in $(grep -oE 'from_format_[0-9]+' node/tests/node/cluster/upgrade.rs | sort -u); do
+    [ "$other" = "from_format_$format" ] || skipped="$skipped --skip $other"
+  done
   step "upgrade-$commit" "Upgrading a cluster of $1 node by node, and going back" \
     env WIBER_RELEASED_NODE="$node" WIBER_RELEASED_FORMAT="$format" cargo test $locked --test node upgrade:: -- --ignored $skipped
   # The libraries for Python and TypeScript came with format 4.
@@ -239,7 +251,8 @@ build_released() {
   local folder=$root/target/upgrade
   rm -rf "$folder/source"
   mkdir -p "$folder/source/node/client/examples"
-  cp node/sdk/tests/pairing.rs "$folder/source/node/client/examples/"
+  # The releases lack the crate that records panics.
+  sed '/wiber_panics::/d' node/sdk/tests/pairing.rs >"$folder/source/node/client/examples/pairing.rs"
   # `tar -m` gives the files the current time. Cargo then sees them as newer than anything built from another release,
   # and rebuilds.
   git archive "$1" | tar -xmf - -C "$folder/source" &&

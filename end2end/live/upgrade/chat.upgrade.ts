@@ -1,5 +1,5 @@
-// Upgrades a released cluster while users chat: first the nodes, then the gateways, then the log format.
-// `./dev upgrade` runs this file.
+// Upgrades a released cluster while users chat: first the nodes, then the gateways, then the log format. From
+// format 7 on, the cluster also goes back to the release before the switch. `./dev upgrade` runs this file.
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -13,20 +13,22 @@ import { Archive } from './archive.ts';
 import { Talkers } from './talkers.ts';
 
 const { WIBER_RELEASED_NODE: nodeProgram, WIBER_RELEASED_GATEWAY: gatewayProgram } = process.env;
+const releasedFormat = Number(process.env.WIBER_RELEASED_FORMAT);
 
 test.skip(!nodeProgram || !gatewayProgram, 'it needs a release; run ./dev upgrade');
 test.beforeEach(({ rig }) => rig.startWiber({ hasAppPort: true, nodeProgram, gatewayProgram }));
 
-/** Kills a node, and starts it with today's program. */
-async function restartNode(rig: Rig, id: string): Promise<void> {
+/** Kills a node, and starts it with `program`, by default today's. */
+async function restartNode(rig: Rig, id: string, program = join(BINARIES, 'wiber-node')): Promise<void> {
   await rig.kill(id);
-  rig.revive(id, join(BINARIES, 'wiber-node'));
+  rig.revive(id, program);
   await rig.leader();
 }
 
-async function upgradeGateway(rig: Rig, gateway: Gateway): Promise<void> {
+/** Kills a gateway, and starts it with `program`, by default today's. */
+async function restartGateway(rig: Rig, gateway: Gateway, program = join(BINARIES, 'wiber-gateway')): Promise<void> {
   await rig.kill(gateway.name);
-  rig.revive(gateway.name, join(BINARIES, 'wiber-gateway'));
+  rig.revive(gateway.name, program);
   await rig.ready(gateway);
 }
 
@@ -69,13 +71,35 @@ test('users keep every message and read marker through an upgrade', async ({ rig
       await archive.verify();
       await Promise.all([talkers.progress(), archive.add(12)]);
     });
+  const upgrade = async () => {
+    for (const id of rig.cluster.ids) await stage(`upgrade ${id}`, () => restartNode(rig, id));
+    for (const gateway of rig.gateways) await stage(`upgrade ${gateway.name}`, () => restartGateway(rig, gateway));
+  };
+  const goBack = async () => {
+    for (const gateway of rig.gateways) {
+      await stage(`downgrade ${gateway.name}`, () => restartGateway(rig, gateway, gatewayProgram));
+    }
+    for (const id of rig.cluster.ids) await stage(`downgrade ${id}`, () => restartNode(rig, id, nodeProgram));
+  };
 
   for (const _ of range(12)) await archive.add(50);
+  if (releasedFormat >= 7) {
+    await talkers.addRoom('lounge');
+    talkers.useSeen();
+  }
   await stage('chat on the release', () => talkers.start());
-  for (const id of rig.cluster.ids) await stage(`upgrade ${id}`, () => restartNode(rig, id));
-  for (const gateway of rig.gateways) await stage(`upgrade ${gateway.name}`, () => upgradeGateway(rig, gateway));
+  await upgrade();
+  if (releasedFormat >= 7) {
+    await goBack();
+    await upgrade();
+  }
   // The nodes refuse the switch for some seconds after a released gateway has stopped.
-  await stage('switch the format', async () => console.log(`    ${await retried(() => switchFormat(rig))}`));
+  await stage('switch the format', async () => {
+    const output = await retried(() => switchFormat(rig));
+    console.log(`    ${output}`);
+    // The release may have the newest format. In either case, the upgrade alone must not have changed the format.
+    expect(output).toMatch(new RegExp(`(switched from|has) log format ${releasedFormat} (to|already)`));
+  });
   talkers.useSeen();
   for (const id of rig.cluster.ids) await stage(`restart ${id}`, () => restartNode(rig, id));
   await talkers.stopAndVerify();
@@ -83,11 +107,11 @@ test('users keep every message and read marker through an upgrade', async ({ rig
 });
 
 test.describe('from format 6', () => {
-  test.skip(process.env.WIBER_RELEASED_FORMAT !== '6', 'the release has another format');
+  test.skip(releasedFormat !== 6, 'the release has another format');
 
   test('a new gateway serves users once one node is upgraded', async ({ rig }) => {
     const [gateway] = rig.gateways;
-    await upgradeGateway(rig, gateway);
+    await restartGateway(rig, gateway);
     await expect.poll(() => health(gateway)).toMatch(/^503 .*upgrade/is);
     await expect.poll(() => openingStatus(gateway)).toBe(503);
 
@@ -104,7 +128,7 @@ test.describe('from format 6', () => {
   test('a released gateway delays the switch while it serves users, and admits nobody afterwards', async ({ rig }) => {
     const [released, upgraded] = rig.gateways;
     for (const id of rig.cluster.ids) await restartNode(rig, id);
-    await upgradeGateway(rig, upgraded);
+    await restartGateway(rig, upgraded);
     await eventually('the released gateway admits users', () => admits(rig, released, 'bob'));
     const ada = new User(rig, 'ada', released.appPort);
     // At first, the leader may refuse for another reason: it does not know the versions of all members yet.

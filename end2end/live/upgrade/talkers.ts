@@ -1,7 +1,7 @@
 // Users who send, read and list all the time, and check their messages and read markers.
 import assert from 'node:assert/strict';
 import { setTimeout as delay } from 'node:timers/promises';
-import { eventually, type Rig, range } from '../rig.ts';
+import { eventually, type Rig, range, retried } from '../rig.ts';
 import { conversation, User } from '../user.ts';
 
 export interface Page {
@@ -107,18 +107,34 @@ class Seat {
 
 /** A ring of users, of whom each talks to both neighbours. */
 export class Talkers {
+  readonly #rig: Rig;
+  readonly #users: User[];
   readonly #seats: Seat[];
   #talking: Promise<void>[] = [];
   #isOver = false;
 
   constructor(rig: Rig, port: number, count: number) {
     const users = range(count).map((number) => new User(rig, `user${number}`, port));
+    this.#rig = rig;
+    this.#users = users;
     this.#seats = users.flatMap((user, place) =>
       [-1, 1].map((side) => new Seat(user, conversation(user.name, users.at((place + side) % count)!.name))),
     );
     rig.defer(() => {
       this.#isOver = true;
     });
+  }
+
+  /** Lets three of the users also talk in a room. Call it before `start`. Needs log format 7. */
+  async addRoom(room: string): Promise<void> {
+    const participants = `http://127.0.0.1:${this.#rig.gateways[0].port}/api/rooms/${room}/participants`;
+    for (const user of this.#users.slice(0, 3)) {
+      await retried(async () => {
+        const answer = await fetch(`${participants}/${user.name}`, { method: 'PUT' });
+        assert.equal(answer.status, 200, await answer.text());
+      });
+      this.#seats.push(new Seat(user, room));
+    }
   }
 
   async start(): Promise<void> {

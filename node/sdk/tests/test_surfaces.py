@@ -1,7 +1,8 @@
-"""Compares the public APIs of the three libraries with the last release. The release's sources come from the git
-history.
+"""Compares the public APIs of the three libraries with those of earlier releases. A release's sources come from the
+git history.
 """
 
+import functools
 import importlib
 import pickle
 import re
@@ -18,8 +19,11 @@ import surface_typescript
 import wiber
 from nodes import ROOT, SDK
 
-RELEASE = re.findall(r'^releases=".*?(\w+)"', (ROOT / "config/dev/trials.sh").read_text(), re.MULTILINE)[0]
-#: The differences that a release may have, as the starts of their lines.
+_TRIALS = (ROOT / "config/dev/trials.sh").read_text()
+RELEASES: list[str] = re.findall(r'^library_releases="(.*)"', _TRIALS, re.MULTILINE)[0].split()
+#: The last release whose Python library had no layers. Programs and pickles contain the paths of its modules.
+VERSION_0_4_0 = "75adc23c"
+#: The differences that are allowed from any release, as the starts of their lines.
 ALLOWED = (
     # These modules define the nodes' log entries and frames, which are unstable according to docs/upgrade.md.
     *(f"wiber_client::protocol::{module}::" for module in ("job_op", "record", "rpc", "upkeep", "work_op")),
@@ -27,9 +31,12 @@ ALLOWED = (
     # unstable module, and no library function accepts or returns it. The fields that were already released are still
     # checked.
     "wiber_client::protocol::status::NodeStatus is exhaustive",
-    # Not a real break: the base is the same class, but is imported at run time from Django or from the backport.
-    "wiber.django.backend.Backend: Base class",
 )
+#: The further differences that are allowed from one release.
+ALLOWED_FROM: dict[str, tuple[str, ...]] = {
+    # Not a real break: the base is the same class, but is imported at run time from Django or from the backport.
+    VERSION_0_4_0: ("wiber.django.backend.Backend: Base class",),
+}
 _PYTHON_ENTRIES = "", "outbox", "django", "testing", "fixtures"
 
 
@@ -78,7 +85,7 @@ def rust_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
 
 
 Breaks = Callable[[Path, Path], Iterator[str]]
-#: Each has a file of the release, a text in it, its replacement, and a word of the finding that must follow.
+#: Each has a file of 0.4.0, a text in it, its replacement, and a word of the finding that must follow.
 _BROKEN: dict[Breaks, list[tuple[str, str, str, str]]] = {
     python_breaks: [
         ("sdk/python/wiber/client.py", "bool = False\n", "bool = False\n    more: int = 0\n", "Published"),
@@ -98,22 +105,36 @@ _BROKEN: dict[Breaks, list[tuple[str, str, str, str]]] = {
 }
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if subprocess.run(["git", "cat-file", "-e", RELEASE], cwd=ROOT, check=False).returncode:
-        pytest.skip(f"this clone lacks the release {RELEASE}; run `git fetch --unshallow`")
-    root, folders = tmp_path_factory.mktemp("released"), ["node/sdk", "node/client", "node/protocol", "node/tls"]
-    archive = subprocess.check_output(["git", "archive", RELEASE, *folders], cwd=ROOT)
+@functools.cache
+def _sources(release: str, temporary: Path) -> Path:
+    """Unpacks the libraries of a release, and compiles the one for TypeScript."""
+    if subprocess.run(["git", "cat-file", "-e", release], cwd=ROOT, check=False).returncode:
+        pytest.skip(f"this clone lacks the release {release}; run `git fetch --unshallow`")
+    root = temporary / f"sources-{release}"
+    root.mkdir(exist_ok=True)
+    folders = ["node/sdk", "node/client", "node/protocol", "node/tls"]
+    archive = subprocess.check_output(["git", "archive", release, *folders], cwd=ROOT)
     subprocess.run(["tar", "-xf", "-"], input=archive, cwd=root, check=True)
     (root / "node_modules").symlink_to(SDK / "node_modules")
     subprocess.run([SDK / "node_modules/.bin/tsc", "--noCheck"], cwd=root / "node/sdk/typescript", check=True)
     return root
 
 
+@pytest.fixture
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The sources of 0.4.0."""
+    return _sources(VERSION_0_4_0, tmp_path_factory.getbasetemp())
+
+
+@pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("breaks", _BROKEN)
-def test_a_library_keeps_all_that_was_released(breaks: Breaks, released: Path) -> None:
-    found = sorted(line for line in breaks(released, ROOT) if not line.startswith(ALLOWED))
-    assert not found, "\n".join([f"programs for {RELEASE} rely on these:", *found])
+def test_a_library_keeps_all_that_was_released(
+    breaks: Breaks, release: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    sources = _sources(release, tmp_path_factory.getbasetemp())
+    allowed = ALLOWED + ALLOWED_FROM.get(release, ())
+    found = sorted(line for line in breaks(sources, ROOT) if not line.startswith(allowed))
+    assert not found, "\n".join([f"programs for {release} rely on these:", *found])
 
 
 @pytest.mark.parametrize("breaks", _BROKEN)

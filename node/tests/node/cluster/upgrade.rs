@@ -16,7 +16,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use self::{members::Members, served::FeatureRounds};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::{format_2, format_3, format_4, format_5, format_6},
+    released::{format_2, format_3, format_4, format_5, format_6, format_7},
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
@@ -166,12 +166,19 @@ fn released_and_new_nodes_carry_a_load_together() {
     cluster.use_binary(released_binary());
     cluster.start();
     upgrade_under_load(&mut cluster);
+    let history = cluster.settled_history("t");
+    cluster.stop(0);
+    cluster.use_binary(released_binary());
+    cluster.start_node(0);
     if released_format() < NEWEST_LOG_FORMAT {
-        cluster.stop(0);
-        cluster.use_binary(released_binary());
-        cluster.start_node(0);
         assert!(!cluster.wait_for_exit(0).success());
         cluster.await_log_line(0, &format!("format version {NEWEST_LOG_FORMAT}"));
+    } else {
+        // The switch has changed nothing, so the release must still read everything.
+        assert!(
+            cluster.settled_history("t") == history,
+            "the records have changed"
+        );
     }
 }
 
@@ -238,6 +245,14 @@ fn from_format_6_read_markers_survive_the_upgrade() {
     let mut cluster = Cluster::open_released_with(format_6::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
     format_6::check_released_data(&cluster);
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn from_format_7_rooms_blocks_and_replaced_jobs_survive_the_upgrade() {
+    let mut cluster = Cluster::open_released_with(format_7::ARCHIVE, &released_binary());
+    upgrade_under_load(&mut cluster);
+    format_7::check_released_data(&cluster);
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Uses every setting of groups, topics and streams that the release supports. These requests must not switch the log
-//! format, and each version must be able to read the data that the other version stored.
+//! Uses every setting of groups, topics and streams that the release supports, and also its rooms and blocks. These
+//! requests must not switch the log format, and each version must be able to read the data that the other version
+//! stored.
 
 use serde_json::{Value, json};
 
@@ -28,6 +29,9 @@ impl FeatureRounds {
         }
         for round in 0..self.rounds {
             check_round(cluster, round);
+            if released_format() >= 7 {
+                check_room(cluster, round);
+            }
         }
         let (round, format) = (self.rounds, released_format());
         if let Some(receipt) = self.receipt.take() {
@@ -53,6 +57,9 @@ impl FeatureRounds {
         }
         if format >= 3 {
             self.receipt = Some(start_job(cluster, &format!("served.kept.{round}")));
+        }
+        if format >= 7 {
+            add_room(cluster, round);
         }
         self.rounds += 1;
     }
@@ -107,6 +114,42 @@ fn start_job(cluster: &Cluster, topic: &str) -> String {
     }
     let job = parse_record(&cluster.conn(0).ask(&format!("PULL {topic} g --wait 10000")));
     job["receipt"].as_str().expect("a receipt").to_owned()
+}
+
+/// Makes a room with a deleted message, a quiet message and a former participant. Also makes a block.
+fn add_room(cluster: &Cluster, round: usize) {
+    let room = format!("served.room.{round}");
+    for command in [
+        format!("ROOM ADD {room} writer"),
+        format!("ROOM ADD {room} reader --allow sub,hst --history all"),
+        format!("ROOM ADD {room} former"),
+        format!(r#"SEND {room} writer m-1 "kept""#),
+        format!(r#"SEND {room} writer m-2 "deleted""#),
+        format!(r#"SEND {room} writer m-3 --quiet "quiet""#),
+        format!("DELETE {room} 2"),
+        format!("ROOM REMOVE {room} former"),
+        format!("BLOCK reader pest{round}"),
+    ] {
+        cluster.await_answer(0, &command, "OK ");
+    }
+}
+
+fn check_room(cluster: &Cluster, round: usize) {
+    let room = format!("served.room.{round}");
+    for at in cluster.running() {
+        let list = format!("CONVERSATIONS reader --rooms --topic {room}");
+        let page = await_json_answer(cluster, at, &list, "OK conversations ");
+        let expected = json!({
+            "high_watermark": 4, "participants": 2, "allow": ["sub", "hst"], "unread": 1, "last": { "text": "kept" },
+        });
+        assert_includes(&page["conversations"][0], &expected);
+        for refused in [
+            format!("{room} former"),
+            format!("dm:pest{round}:reader pest{round}"),
+        ] {
+            cluster.await_answer(at, &format!(r#"SEND {refused} m-1 "x""#), "ERR not_permitted");
+        }
+    }
 }
 
 fn check_round(cluster: &Cluster, round: usize) {
