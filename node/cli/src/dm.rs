@@ -1,5 +1,7 @@
 //! `wiber dm`: direct messages between two people. `wiber rooms` sends, reads and deletes in the same way.
 
+pub(crate) mod notice;
+
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wiber_client::{
@@ -10,6 +12,7 @@ use wiber_protocol::{
     conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of},
 };
 
+use self::notice::deleted_offset;
 use crate::{
     exit::usage_error,
     exit_codes,
@@ -285,10 +288,7 @@ async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Optio
             record.corrected_us / 1_000,
             record.data.is_none().then_some(text),
         );
-        let deletes = record
-            .headers
-            .get(HEADER_DELETED)
-            .and_then(|target| target.parse::<u64>().ok());
+        let deletes = deleted_offset(&record.id, record.headers.get(HEADER_DELETED).map(String::as_str));
         let line = deletes.map_or_else(
             || message_line(sender, text),
             |target| format!("(message {target} was deleted)"),

@@ -15,6 +15,7 @@ import wiber
 from conftest import Start
 from nodes import Nodes, wait_for
 from wiber import testing
+from wiber.forms.chat import message_of
 from wiber.forms.notices import warn_once
 
 OVERRIDING = """
@@ -145,3 +146,9 @@ def test_the_search_for_a_missed_keyword_touches_no_proxy() -> None:
     task = wiber.Queue("q").task(functools.wraps(function)(lambda *args, **kwargs: proxy if kwargs else args))
     message = task.message("acme")
     assert wiber.Worker(task.queue)(testing.make_job({"tenant": "acme"}, headers=message.headers)) == ("acme",)
+
+
+@pytest.mark.parametrize(("id", "deletes"), [("m-1", None), ("deleted:" + "5a" * 16, 1)])
+def test_the_header_of_a_notice_alone_deletes_nothing(id: str, deletes: int | None) -> None:
+    record = testing.make_job("ada: hello", queue="dm:ada:bob", id=id, headers={"wiber-deleted": "1"})
+    assert message_of(record).deletes == deletes

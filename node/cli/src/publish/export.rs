@@ -9,6 +9,7 @@ use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, Record
 use wiber_protocol::{
     chat_op::HEADER_DELETED,
     config::NodeSpec,
+    conversation::people_of,
     line::{check_headers, check_key},
     pattern::Pattern,
     rooms::MAX_PAGE,
@@ -17,6 +18,7 @@ use wiber_protocol::{
 
 use super::edge::ExportBoundary;
 use crate::{
+    dm::notice::deleted_offset,
     exit_codes,
     format::escape_json_controls,
     nodes::NodesOptions,
@@ -199,8 +201,10 @@ async fn export_topic(
             end.filter(|_| !replaces).or(Some(page.high_watermark)),
         );
         // An import gives the records new offsets, so the notice of a deletion would name another message.
-        page.records
-            .retain(|record| !record.headers.contains_key(HEADER_DELETED));
+        page.records.retain(|record| {
+            let header = record.headers.get(HEADER_DELETED);
+            deleted_offset(&record.id, header.map(String::as_str)).is_none()
+        });
         for record in &page.records {
             if let Some(problem) = import_problem(record) {
                 problems.entry(problem).or_insert(record.offset);
@@ -237,6 +241,8 @@ async fn export_topic(
 fn import_problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
         Some("an import will leave out some headers, because only NATS clients can publish them")
+    } else if record.headers.contains_key(HEADER_DELETED) && people_of(&record.topic).is_some() {
+        Some("an import will leave out the header wiber-deleted, because a conversation refuses it")
     } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {
         Some("an import will refuse the key, because it has more than 256 bytes")
     } else {

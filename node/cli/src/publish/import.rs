@@ -23,7 +23,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
-use wiber_protocol::{chat_op::HEADER_DELETED, config::NodeSpec, line::check_topic};
+use wiber_protocol::{chat_op::HEADER_DELETED, config::NodeSpec, conversation::people_of, line::check_topic};
 
 pub(super) use self::mark::MARKS_TOPIC;
 use self::mark::{Line, TopicImport};
@@ -33,6 +33,7 @@ use super::{
     lines::{Lines, NumberedLine},
 };
 use crate::{
+    dm::notice::deleted_offset,
     exit_codes,
     from_nats::{self, FromNatsOptions},
     nodes::NodesOptions,
@@ -215,10 +216,11 @@ impl Import {
         }
         // The records get new offsets, so the notice of a deletion would name another message. A gateway's download has
         // such notices.
-        if fields
+        let id = fields.get("id").and_then(Value::as_str).unwrap_or_default();
+        let header = fields
             .get("headers")
-            .is_some_and(|headers| headers.get(HEADER_DELETED).is_some())
-        {
+            .and_then(|headers| headers[HEADER_DELETED].as_str());
+        if deleted_offset(id, header).is_some() {
             return Ok(());
         }
         let topic = fields
@@ -228,6 +230,12 @@ impl Import {
             .to_owned();
         check_topic(&topic).context("`topic`")?;
         ensure!(topic != MARKS_TOPIC, "`topic`: {MARKS_TOPIC} is reserved");
+        // A message from before 0.5.0 can have this header, which a conversation refuses now.
+        if people_of(&topic).is_some()
+            && let Some(Value::Object(headers)) = fields.get_mut("headers")
+        {
+            headers.remove(HEADER_DELETED);
+        }
         let record = Line::from_fields(&fields)?;
         if self.parts.is_empty() {
             mark::create_topic(client)

@@ -90,7 +90,8 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
     );
     let (other, file) = (Cluster::start(1), cluster.path("export"));
     assert!(!export.contains("wiber-deleted"), "{export}");
-    let downloaded_notice = json!({"topic": "r", "text": "{}", "headers": {"wiber-deleted": "1"}});
+    let id = format!("deleted:{}", "5a".repeat(16));
+    let downloaded_notice = json!({"topic": "r", "id": id, "text": "{}", "headers": {"wiber-deleted": "1"}});
     fs::write(&file, format!("{export}{downloaded_notice}\n")).unwrap();
     assert_eq!(
         other.stdout_of(&["import", file.to_str().unwrap()]),
@@ -99,6 +100,26 @@ fn deleted_and_erased_messages_leave_reads_exports_and_disks() {
     assert!(other.ok("history r").ends_with(" bob: kept\n"));
     cluster.ok("clean --timeout 1m");
     assert_eq!(files_with(&cluster, "SECRET"), "");
+}
+
+#[test]
+fn a_record_that_only_has_the_header_of_a_notice_is_exported_and_imported() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub audit removed --header wiber-deleted=1");
+    let export = cluster.stdout_of(&["export", "audit"]);
+    assert!(export.contains("removed"), "{export}");
+
+    let other = Cluster::start(1);
+    let file = cluster.path("export");
+    let old_message = json!({"topic": "dm:ada:bob", "text": "ada: hello", "headers": {"wiber-deleted": "1"}});
+    fs::write(&file, format!("{export}{old_message}\n")).unwrap();
+    assert_eq!(
+        other.stdout_of(&["import", file.to_str().unwrap()]),
+        "imported 2 of 2 records\n"
+    );
+    let imported = other.stdout_of(&["export", "audit"]);
+    assert!(imported.contains(r#""wiber-deleted":"1""#), "{imported}");
+    assert!(other.ok("history dm:ada:bob").ends_with(" ada: hello\n"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any, Generic, Literal, TypeVar
@@ -10,6 +11,7 @@ from urllib.parse import unquote
 
 from .message import Record, type_of
 
+_NOTICE_ID = re.compile("deleted:[0-9a-f]{32}")
 T = TypeVar("T")
 #: What a participant may do: subscribe, publish, read the history, and see who is there.
 Right = Literal["sub", "pub", "hst", "prs"]
@@ -154,7 +156,8 @@ def conversation_of(row: dict[str, Any]) -> Conversation:
 def message_of(record: Record) -> ChatMessage:
     sender, data = _sender_and_data(record)
     quiet, target = "wiber-quiet" in record.headers, record.headers.get("wiber-deleted", "")
-    deletes = int(target) if target.isdecimal() else None
+    # Before 0.5.0, any message could have this header. Only a notice also has such an id.
+    deletes = int(target) if target.isdecimal() and _NOTICE_ID.fullmatch(record.id) else None
     return ChatMessage(record.topic, record.offset, record.id, sender, data, quiet, deletes, record.time)
 
 

@@ -146,7 +146,8 @@ export function conversationOf({ room = false, last, ...row }: ConversationField
 export function messageOf(record: StoredRecord): ChatMessage {
   const { topic, offset, id, headers, time } = record;
   const [sender, data] = senderAndData(record);
-  const deletes = Number(headers["wiber-deleted"]) || null;
+  // Before 0.5.0, any message could have this header. Only a notice also has such an id.
+  const deletes = (/^deleted:[0-9a-f]{32}$/.test(id) && Number(headers["wiber-deleted"])) || null;
   return { topic, offset, id, sender, data, quiet: "wiber-quiet" in headers, deletes, time };
 }
 
