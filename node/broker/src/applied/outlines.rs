@@ -4,7 +4,7 @@
 //! An entry is cached if it is likely to be needed again: a reader has used only part of it, or it contains many
 //! topics. The positions of its records stay cached longer than the entry, because they use less memory.
 
-mod last_records;
+mod last_lines;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -17,7 +17,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use wiber_protocol::{codec::DecodeError, entry::Entry, upkeep::SkimmedChunk};
 use wiber_state::{EntryNote, Outline, Pieces, Selection, TopicDirectory};
 
-use self::last_records::LastRecords;
+use self::last_lines::LastLines;
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
@@ -40,7 +40,7 @@ pub(crate) struct EntryCache {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
-    pub last_records: LastRecords,
+    pub last_lines: LastLines,
     /// Finds the log index of an entry that is cached whole in `records`. The key is `(topic, log index that created
     /// the topic, the entry's first offset)`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
@@ -54,7 +54,7 @@ impl Default for EntryCache {
             records: Cache::default(),
             places: Cache::default(),
             chunks: Cache::default(),
-            last_records: LastRecords::default(),
+            last_lines: LastLines::default(),
             starts: Cache::default(),
             directories: Cache::default(),
             turns: std::array::from_fn(|_| Semaphore::new(1)),
@@ -68,7 +68,7 @@ impl EntryCache {
         self.records.clear();
         self.places.clear();
         self.chunks.clear();
-        self.last_records.clear();
+        self.last_lines.clear();
         self.starts.clear();
         self.directories.clear();
     }

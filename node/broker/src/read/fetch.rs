@@ -9,8 +9,8 @@
 
 mod collector;
 mod deletions;
+mod last_lines;
 mod matching;
-mod one_of_each;
 mod page;
 mod pattern_start;
 mod places;
@@ -37,6 +37,7 @@ use crate::{
     replica::Replica,
 };
 
+pub(crate) use last_lines::line_of;
 pub(crate) use matching::LogPlace;
 pub(crate) use retained::may_have_expired;
 

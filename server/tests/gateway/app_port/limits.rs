@@ -111,3 +111,19 @@ fn a_days_bytes_count_repeats_outlast_a_socket_and_show_who_stores_most() {
     assert_eq!((rig.refusals("bytes"), rig.logged("the user \"bob\"")), (2, 1));
     assert!(!rig.home.get("/api/metrics").text().contains("bob"));
 }
+
+#[test]
+fn a_repeated_list_costs_its_rows_and_not_the_size_of_their_last_messages() {
+    let rig = Rig::new(&["--app-limit", "reads=10"]);
+    for number in 0..20 {
+        rig.publish(&format!("dm:ada:u{number}"), &"x".repeat(200_000));
+    }
+    let mut ada = rig.user("ada", &json!({}));
+    // The first list uses four fifths of the user's burst. If the others cost as much, they would take 80 s.
+    let until = std::time::Instant::now() + TIMEOUT;
+    for _ in 0..=20 {
+        let list = ada.call("conversations", &json!({})).unwrap();
+        assert_eq!(list["conversations"][19]["last"]["text"], "x".repeat(200) + "…");
+        assert!(std::time::Instant::now() < until, "the lists are slowed down");
+    }
+}

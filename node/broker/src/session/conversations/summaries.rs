@@ -4,20 +4,25 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use wiber_protocol::{
     calls::{PAGE_MESSAGES, Summary},
-    chat_op::HEADER_QUIET,
     conversation::{Conversation, HEADER_SENDER, LastMessage, check_person, side_of, split_sender},
     record::Record,
     rooms::{Participation, Right, RoomSummary},
 };
 use wiber_state::{Committed, Query, Start};
 
-use crate::{platform::pauses::yield_if_slice_used, read::fetch::FetchError, replica::Replica};
-
-const PREVIEW_CHARS: usize = 200;
+use crate::{
+    platform::pauses::yield_if_slice_used,
+    read::fetch::{FetchError, line_of},
+    replica::Replica,
+};
 
 /// Returns what reading a record costs its user. See [`wiber_protocol::calls::Answer::cost`].
 pub(crate) fn cost_of(stored: &Committed) -> u64 {
-    1 + stored.record.body.len() as u64 / 1_024
+    cost_of_body(stored.record.body.len())
+}
+
+fn cost_of_body(bytes: usize) -> u64 {
+    1 + bytes as u64 / 1_024
 }
 
 /// Returns the person who has sent a message, if it names one.
@@ -124,9 +129,9 @@ pub(crate) async fn last_lines(
     cost: &mut u64,
 ) -> Result<Vec<Option<LastMessage>>, FetchError> {
     let mut lines = vec![None; wanted.len()];
-    let loaded = replica.load_one_of_each(wanted, line_and_cost).await?;
+    let loaded = replica.load_lines(wanted).await?;
     for ((last, found), &(topic, end)) in lines.iter_mut().zip(loaded).zip(wanted) {
-        let mut take = |(line, of_record): (Option<LastMessage>, u64)| {
+        let mut take = |line: Option<LastMessage>, of_record: u64| {
             (*last, *cost) = (line, *cost + of_record);
             if last.is_some() {
                 ControlFlow::Break(())
@@ -134,51 +139,17 @@ pub(crate) async fn last_lines(
                 ControlFlow::Continue(())
             }
         };
+        let found = found.unwrap_or_default();
         // The state forgets old quiet messages, and a deletion can make such a message the newest.
-        if take(found.unwrap_or_default()).is_continue() && end > 0 {
+        if take(found.line, cost_of_body(found.read_bytes)).is_continue() && end > 0 {
             let query = Query {
                 end,
                 limit: PAGE_MESSAGES,
                 ..Query::new(topic, Start::AtLeast(1))
             };
-            Box::pin(replica.visit_backwards(query, &mut |stored| take(line_and_cost(&stored)))).await?;
+            Box::pin(replica.visit_backwards(query, &mut |stored| take(line_of(&stored), cost_of(&stored))))
+                .await?;
         }
     }
     Ok(lines)
-}
-
-/// A quiet message has no line.
-fn line_and_cost(stored: &Committed) -> (Option<LastMessage>, u64) {
-    (
-        stored
-            .record
-            .header(HEADER_QUIET)
-            .is_none()
-            .then(|| preview(stored)),
-        cost_of(stored),
-    )
-}
-
-fn preview(
-    Committed {
-        record,
-        offset,
-        lamport,
-        ..
-    }: &Committed,
-) -> LastMessage {
-    let text = str::from_utf8(&record.body).ok();
-    let (sender, message) = split_sender(
-        text.unwrap_or_default(),
-        &record.topic,
-        record.header(HEADER_SENDER),
-    );
-    let mut last = LastMessage::default();
-    (last.offset, last.logical_time, last.at_ms) = (*offset, *lamport, record.corrected_us / 1_000);
-    last.sender = sender.map(str::to_owned);
-    last.text = text.map(|_| match message.char_indices().nth(PREVIEW_CHARS) {
-        Some((end, _)) => format!("{}…", &message[..end]),
-        None => message.to_owned(),
-    });
-    last
 }

@@ -1,11 +1,14 @@
-//! Loads one record from each of many topics, such as the last messages for a list of conversations.
+//! Loads the *lines* of a list of conversations: the sender and the beginning of one message from each of many topics.
 //!
-//! Pages list again on every message, so the records are cached. Those that must be read from files share one task of
-//! the blocking pool.
+//! Pages list again on every message, so the lines are cached. The records that must be read from files share one task
+//! of the blocking pool.
 
-use std::{io, sync::Arc};
+use std::io;
 
-use bytes::Bytes;
+use wiber_protocol::{
+    chat_op::HEADER_QUIET,
+    conversation::{HEADER_SENDER, LastMessage, split_sender},
+};
 use wiber_state::{Committed, Query, Start};
 
 use super::{
@@ -17,9 +20,19 @@ use crate::{
     replica::Replica,
 };
 
+const PREVIEW_CHARS: usize = 200;
+
+#[derive(Default)]
+pub(crate) struct LoadedLine {
+    /// `None` for a quiet message.
+    pub line: Option<LastMessage>,
+    /// The size of the message's body, or 0 if the line was cached.
+    pub read_bytes: usize,
+}
+
 /// Where a wanted record is.
 enum Lookup {
-    Cached(Arc<Committed>),
+    Cached(Option<LastMessage>),
     /// The page can read the record from this source.
     InLog(Box<(Page, Source)>),
     /// The record is deleted, or has never existed.
@@ -27,19 +40,18 @@ enum Lookup {
 }
 
 impl Replica {
-    /// Loads the record at each `(topic, offset)`, and returns what `view` makes of it, in the same order. A record that
-    /// is not stored gives `None`. The call holds only one whole record at a time.
-    pub(crate) async fn load_one_of_each<T: Send + 'static>(
+    /// Loads the line of the record at each `(topic, offset)`, in the same order. A record that is not stored gives `None`.
+    /// The call holds only one whole record at a time.
+    pub(crate) async fn load_lines(
         &self,
         wanted: &[(&str, u64)],
-        view: fn(&Committed) -> T,
-    ) -> Result<Vec<Option<T>>, FetchError> {
+    ) -> Result<Vec<Option<LoadedLine>>, FetchError> {
         let first_index = self.state.read().index.first_index();
         let (mut found, mut on_disk, mut uncached) =
             (Vec::with_capacity(wanted.len()), Vec::new(), Vec::new());
         for (at, &(topic, offset)) in wanted.iter().enumerate() {
             found.push(match self.look_up(topic, offset).await? {
-                Lookup::Cached(committed) => Some(view(&committed)),
+                Lookup::Cached(line) => Some(LoadedLine { line, read_bytes: 0 }),
                 Lookup::Missing => None,
                 Lookup::InLog(mut read) => {
                     uncached.push(at);
@@ -48,7 +60,7 @@ impl Replica {
                         on_disk.push((at, read.0, source));
                         None
                     } else {
-                        view_and_cache(read.0.records, view, &self.outlines)
+                        cache_line(&read.0.records, &self.outlines)
                     }
                 }
             });
@@ -58,15 +70,15 @@ impl Replica {
             let read = move |reader: &LiveReader| {
                 let read_one = |(at, mut page, source): (usize, Page, Source)| {
                     page.add_from_disk(reader, source)?;
-                    Ok((at, view_and_cache(page.records, view, &cache)))
+                    Ok((at, cache_line(&page.records, &cache)))
                 };
                 on_disk.into_iter().map(read_one).collect::<io::Result<Vec<_>>>()
             };
-            for (at, viewed) in Box::pin(self.read_files(first_index, read))
+            for (at, loaded) in Box::pin(self.read_files(first_index, read))
                 .await?
                 .unwrap_or_default()
             {
-                found[at] = viewed;
+                found[at] = loaded;
             }
         }
         // An ordinary read finds the records that cleaning has moved meanwhile, or that needed a repair.
@@ -74,18 +86,18 @@ impl Replica {
         for at in uncached {
             let (topic, offset) = wanted[at];
             let (records, _) = Box::pin(self.query(&query_of(topic, offset), 1)).await?;
-            found[at] = view_and_cache(records, view, &self.outlines);
+            found[at] = cache_line(&records, &self.outlines);
         }
         Ok(found)
     }
 
     async fn look_up(&self, name: &str, offset: u64) -> Result<Lookup, FetchError> {
         let state = self.await_complete_state().await?;
-        if let Some(cached) = self.outlines.last_records.get(name, offset)
+        if let Some(cached) = self.outlines.last_lines.get(name, offset)
             && let Some(topic) = state.topics.get(name)
-            && topic.is_stored(offset, cached.log_id.index)
+            && topic.is_stored(offset, cached.log_index)
         {
-            return Ok(Lookup::Cached(cached));
+            return Ok(Lookup::Cached(cached.line.clone()));
         }
         let Some(selection) = state
             .select(&query_of(name, offset))
@@ -107,16 +119,46 @@ fn query_of(topic: &str, offset: u64) -> Query<'_> {
     }
 }
 
-/// Returns the view of the only record in `records`, if there is one, and caches that record.
-fn view_and_cache<T>(
-    mut records: Vec<Committed>,
-    view: fn(&Committed) -> T,
-    cache: &EntryCache,
-) -> Option<T> {
-    let mut committed = records.pop()?;
-    // Copy the body, because the original slice would keep its whole log entry in memory.
-    committed.record.body = Bytes::copy_from_slice(&committed.record.body);
-    let viewed = view(&committed);
-    cache.last_records.put(committed);
-    Some(viewed)
+/// Returns the line of the only record in `records`, if there is one, and caches that line.
+fn cache_line(records: &[Committed], cache: &EntryCache) -> Option<LoadedLine> {
+    let stored = records.last()?;
+    let line = line_of(stored);
+    cache.last_lines.put(stored, line.clone());
+    Some(LoadedLine {
+        line,
+        read_bytes: stored.record.body.len(),
+    })
+}
+
+/// A quiet message has no line.
+pub(crate) fn line_of(stored: &Committed) -> Option<LastMessage> {
+    stored
+        .record
+        .header(HEADER_QUIET)
+        .is_none()
+        .then(|| preview(stored))
+}
+
+fn preview(
+    Committed {
+        record,
+        offset,
+        lamport,
+        ..
+    }: &Committed,
+) -> LastMessage {
+    let text = str::from_utf8(&record.body).ok();
+    let (sender, message) = split_sender(
+        text.unwrap_or_default(),
+        &record.topic,
+        record.header(HEADER_SENDER),
+    );
+    let mut last = LastMessage::default();
+    (last.offset, last.logical_time, last.at_ms) = (*offset, *lamport, record.corrected_us / 1_000);
+    last.sender = sender.map(str::to_owned);
+    last.text = text.map(|_| match message.char_indices().nth(PREVIEW_CHARS) {
+        Some((end, _)) => format!("{}…", &message[..end]),
+        None => message.to_owned(),
+    });
+    last
 }
