@@ -1,18 +1,15 @@
 //! `wiber dm`: direct messages between two people. `wiber rooms` sends, reads and deletes in the same way.
 
-pub(crate) mod notice;
-
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wiber_client::{
     Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
 };
 use wiber_protocol::{
-    chat_op::{HEADER_DELETED, HEADER_QUIET},
+    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
     conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of},
 };
 
-use self::notice::deleted_offset;
 use crate::{
     exit::usage_error,
     exit_codes,

@@ -8,12 +8,25 @@ use crate::{codec::Compact, grant::Grant, wire};
 pub const PARTICIPANTS_FORMAT: u32 = 7;
 /// A message with this header is never unread, and is never the last line of a conversation.
 pub const HEADER_QUIET: &str = "wiber-quiet";
-/// A record with this header is the notice that a message was deleted. The value is that message's offset.
+/// The notice that a message was deleted has that message's offset in this header. See [`deleted_offset`].
 pub const HEADER_DELETED: &str = "wiber-deleted";
+/// The id of a notice has this prefix, and then `NOTICE_ID_HEX_DIGITS` of a hash.
+pub const NOTICE_ID_PREFIX: &str = "deleted:";
+pub const NOTICE_ID_HEX_DIGITS: usize = 32;
 /// The name of the jobs that announce messages.
 pub const ANNOUNCEMENT_JOB: &str = "message";
 /// Maximum number of queues in which messages are announced. A further one is refused.
 pub const MAX_APP_QUEUES: usize = 8;
+
+/// Returns the offset of the deleted message, if a record with this id and this [`HEADER_DELETED`] is a notice.
+///
+/// The header alone makes no notice. Any publisher can set it in an ordinary topic, and could before 0.5.0 also in a
+/// conversation.
+pub fn deleted_offset(id: &str, header: Option<&str>) -> Option<u64> {
+    let hash = id.strip_prefix(NOTICE_ID_PREFIX)?;
+    let is_hash = hash.len() == NOTICE_ID_HEX_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
+    header.filter(|_| is_hash)?.parse().ok()
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChatOp {

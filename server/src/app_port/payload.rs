@@ -10,7 +10,7 @@ use serde_json::Value;
 use wiber_client::RecordLine;
 use wiber_protocol::{
     calls::StoredMessage,
-    chat_op::{HEADER_DELETED, HEADER_QUIET},
+    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
     conversation::{HEADER_SENDER, split_sender},
     job_op::HEADER_CONTENT_TYPE,
     topic_op::CONVERSATION_PREFIX,
@@ -183,11 +183,9 @@ pub(super) fn stored_publication(codec: Codec, topic: &str, record: &StoredMessa
             .map(|name| ("encoding".to_owned(), name.to_owned())),
     );
     tags.extend(find(HEADER_QUIET).map(|_| ("quiet".to_owned(), "true".to_owned())));
-    if let Some(target) = find(HEADER_DELETED) {
-        tags.extend(
-            [("event", "deleted"), ("target", target)]
-                .map(|(name, value)| (name.to_owned(), value.to_owned())),
-        );
+    if let Some(target) = deleted_offset(&record.id, find(HEADER_DELETED)) {
+        tags.insert("event".to_owned(), "deleted".to_owned());
+        tags.insert("target".to_owned(), target.to_string());
     }
     Publication {
         data: payload.data(codec),

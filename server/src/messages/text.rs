@@ -3,7 +3,7 @@
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{DirectMessage, Publish, RecordLine};
 use wiber_protocol::{
-    chat_op::{HEADER_DELETED, HEADER_QUIET},
+    chat_op::{HEADER_DELETED, HEADER_QUIET, deleted_offset},
     conversation::{HEADER_SENDER, people_of, side_of},
 };
 
@@ -75,10 +75,7 @@ pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
         sender: record.headers.get(HEADER_SENDER).cloned(),
         binary_bytes: binary_bytes(&record),
         quiet: record.headers.contains_key(HEADER_QUIET),
-        deletes: record
-            .headers
-            .get(HEADER_DELETED)
-            .and_then(|offset| offset.parse().ok()),
+        deletes: deleted_offset(&record.id, record.headers.get(HEADER_DELETED).map(String::as_str)),
         kind: kind.to_owned(),
         offset: record.offset,
         timestamp,

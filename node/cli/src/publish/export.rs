@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
-    chat_op::HEADER_DELETED,
+    chat_op::{HEADER_DELETED, deleted_offset},
     config::NodeSpec,
     conversation::people_of,
     line::{check_headers, check_key},
@@ -18,7 +18,6 @@ use wiber_protocol::{
 
 use super::edge::ExportBoundary;
 use crate::{
-    dm::notice::deleted_offset,
     exit_codes,
     format::escape_json_controls,
     nodes::NodesOptions,

@@ -23,7 +23,12 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
-use wiber_protocol::{chat_op::HEADER_DELETED, config::NodeSpec, conversation::people_of, line::check_topic};
+use wiber_protocol::{
+    chat_op::{HEADER_DELETED, deleted_offset},
+    config::NodeSpec,
+    conversation::people_of,
+    line::check_topic,
+};
 
 pub(super) use self::mark::MARKS_TOPIC;
 use self::mark::{Line, TopicImport};
@@ -33,7 +38,6 @@ use super::{
     lines::{Lines, NumberedLine},
 };
 use crate::{
-    dm::notice::deleted_offset,
     exit_codes,
     from_nats::{self, FromNatsOptions},
     nodes::NodesOptions,

@@ -217,3 +217,17 @@ fn a_scalar_that_is_marked_as_text_arrives_as_that_text() {
         assert_eq!(ada.next_push()["pub"]["data"], expected);
     }
 }
+
+#[test]
+fn a_publishers_header_makes_no_notice_of_a_deletion() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({"channels": ["room"]}));
+    let headers = [("wiber-header-wiber-deleted", "1")];
+    let answer = crate::http::send_request(rig.home.port, "POST", "/api/topics/room/records", &headers, "hi");
+    assert_eq!(answer.status, 200);
+    let push = ada.next_push();
+    assert_eq!(
+        (&push["pub"]["data"], push["pub"]["tags"].get("event")),
+        (&json!("hi"), None)
+    );
+}

@@ -8,7 +8,10 @@ use std::{ops::ControlFlow, time::Duration};
 use tokio::time::Instant;
 use wiber_protocol::{
     calls::{Caller, Declined},
-    chat_op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET, PARTICIPANTS_FORMAT},
+    chat_op::{
+        self, ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET, NOTICE_ID_HEX_DIGITS,
+        NOTICE_ID_PREFIX, PARTICIPANTS_FORMAT,
+    },
     conversation::people_of,
     record::Record,
     rooms::{Access, Erased},
@@ -33,12 +36,13 @@ const DELETIONS_PER_STEP: usize = 256;
 const COST_PER_STEP: u64 = 8_192;
 
 pub(super) fn notice_id(message_id: &str) -> String {
-    format!("deleted:{}", &blake3::hash(message_id.as_bytes()).to_hex()[..32])
+    let hash = blake3::hash(message_id.as_bytes()).to_hex();
+    format!("{NOTICE_ID_PREFIX}{}", &hash[..NOTICE_ID_HEX_DIGITS])
 }
 
 /// Returns the offset of the deleted message, if `record` is a notice.
 pub(super) fn deleted_offset(record: &Record) -> Option<u64> {
-    record.header(HEADER_DELETED)?.parse().ok()
+    chat_op::deleted_offset(&record.id, record.header(HEADER_DELETED))
 }
 
 impl Calls {
