@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`routes`], [`socket`] | accept a WebSocket, and move its frames |
+//! | [`strangers`] | limit the sockets that have not shown a token |
 //! | [`session`], [`cursor`] | run a socket's commands, and deliver its subscriptions |
 //! | [`store`] | the only way to the cluster. Each method takes the [`user`] |
 //! | [`roster`], [`mailbox`] | find the sockets for presence, typing, news and removals |
@@ -26,6 +27,7 @@ mod routes;
 mod session;
 mod socket;
 mod store;
+mod strangers;
 mod token;
 mod user;
 mod wakeups;
@@ -43,9 +45,8 @@ use std::{
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_client::Client;
-use wiber_net::pending::PendingLogins;
 
-use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store};
+use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store, strangers::Strangers};
 use crate::{
     app_figures::AppFigures,
     app_queue::AppQueueBegun,
@@ -57,10 +58,6 @@ use crate::{
     reach::{Https, ReachOptions},
     ws::Sockets,
 };
-
-/// Maximum number of sockets that have not sent a token. At this limit, the gateway finds the address with the most
-/// unauthenticated sockets, and closes the oldest of them.
-const MAX_UNAUTHENTICATED_SOCKETS: usize = 2_048;
 
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the fields are named like their flags")]
@@ -196,7 +193,7 @@ impl AppPort {
                     self.recovery_needs_history,
                 ),
                 roster: Roster::new(self.limits, figures.clone()).into(),
-                strangers: PendingLogins::new(max_sockets.div_ceil(4).min(MAX_UNAUTHENTICATED_SOCKETS)),
+                strangers: Strangers::new(max_sockets),
                 // Ping users less often than the gateway's other WebSockets, because each ping wakes a phone. With the
                 // default interval, this gives 25 s, as in Centrifugo.
                 ping_s: (parts.ping_interval * 5 / 3)
@@ -217,6 +214,7 @@ impl AppPort {
             parts.tls,
             parts.connections,
             router,
+            http::Liveness::OwnPings,
             parts.closing,
         ));
         (figures, people)

@@ -28,7 +28,7 @@ use wiber_telemetry::metrics::{Kind, Page};
 
 use self::{budget::Budget, places::WaitingPlaces};
 pub(crate) use self::{
-    connection::{Connection, RequestGuard},
+    connection::{Connection, PongWait, RequestGuard},
     places::Waiting,
     socket::CountedSocket,
 };
@@ -45,11 +45,18 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// delay requests.
 const MAX_CATCHING_UP: usize = 16;
 
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// A client that reads none of its output for this long loses its connection.
+    pub(crate) send: Duration,
+    /// An HTTP connection is closed if no further request comes for this long.
+    pub(crate) idle: Duration,
+}
+
 /// All connections of the gateway's port.
 pub(crate) struct Connections {
     pub(crate) limits: ConnectionLimits,
-    /// A client that reads none of its output for this long loses its connection.
-    pub(crate) send_timeout: Duration,
+    pub(crate) timeouts: Timeouts,
     /// `limits.max_message` in the gateway's own file.
     pub(crate) max_message_bytes: usize,
     pub(crate) machines: Arc<ConnectionWatch>,
@@ -59,7 +66,7 @@ pub(crate) struct Connections {
     budget: Arc<Budget>,
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
     last_id: AtomicU64,
-    /// The number of sockets that are currently blocked, because their send buffer is full.
+    /// The number of sockets that are currently blocked, because their send buffer or their window is full.
     blocked: AtomicUsize,
     timed_out: AtomicU64,
     evicted: AtomicU64,
@@ -70,14 +77,10 @@ pub(crate) struct Connections {
 pub(crate) type DescriptorPermit = [OwnedSemaphorePermit; 2];
 
 impl Connections {
-    pub(crate) fn new(
-        limits: ConnectionLimits,
-        send_timeout: Duration,
-        max_message_bytes: usize,
-    ) -> Arc<Self> {
+    pub(crate) fn new(limits: ConnectionLimits, timeouts: Timeouts, max_message_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             limits,
-            send_timeout,
+            timeouts,
             machines: Arc::default(),
             slots: Arc::new(Semaphore::new(limits.connections())),
             catching_up: Semaphore::new(MAX_CATCHING_UP),
@@ -155,7 +158,7 @@ impl Connections {
         let (mut excess, mut has_evicted) = (self.budget.excess_bytes(), false);
         let is_overdrawn = self.budget.bytes() > budget::MAX_BYTES;
         for (stall, connection) in blocked {
-            if stall.time >= self.send_timeout && !stall.is_excused {
+            if stall.time >= self.timeouts.send && !stall.is_excused {
                 self.timed_out.fetch_add(1, Relaxed);
             } else if excess > 0
                 && stall.bytes > worthwhile

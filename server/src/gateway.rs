@@ -16,7 +16,7 @@ use crate::{
     app_queue::{AppQueueOptions, POSITION_AFTER_START, POSITION_BEFORE_SERVING, await_position},
     cluster::Cluster,
     connection_limits::ConnectionLimits,
-    connections::{Connection, Connections},
+    connections::{Connection, Connections, Timeouts},
     faults::{Faults, ScenarioPlayer},
     goals::Goals,
     http::{self, leptos_options},
@@ -77,6 +77,9 @@ pub(crate) struct GatewayOptions {
     /// Restart a failed node if this gateway had started it. The pause before each restart grows
     #[arg(long, env = "WIBER_RESTART_NODES", value_parser = clap::builder::FalseyValueParser::new())]
     restart_nodes: bool,
+    /// Seconds until an idle HTTP connection is closed. Keep this above the idle timeout of your load balancer
+    #[arg(long, env = "WIBER_IDLE_TIMEOUT", value_name = "SECONDS", default_value_t = 75, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    idle_timeout: u64,
     /// Seconds between two pings on a WebSocket; for tests
     #[arg(long, hide = true, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
     ping_interval: u64,
@@ -144,7 +147,7 @@ pub(crate) struct Gateway {
     /// How many files and connections this process may open.
     open_files: usize,
     ping_interval: Duration,
-    send_timeout: Duration,
+    timeouts: Timeouts,
 }
 
 impl Gateway {
@@ -207,7 +210,10 @@ impl Gateway {
             launcher,
             open_files,
             ping_interval: Duration::from_secs(options.ping_interval),
-            send_timeout: Duration::from_secs(options.send_timeout),
+            timeouts: Timeouts {
+                send: Duration::from_secs(options.send_timeout),
+                idle: Duration::from_secs(options.idle_timeout),
+            },
         })
     }
 
@@ -224,8 +230,7 @@ impl Gateway {
         }
         let start = |open_files| {
             let limits = ConnectionLimits::new(open_files);
-            let connections =
-                Connections::new(limits, self.send_timeout, self.config.limits.max_message_bytes);
+            let connections = Connections::new(limits, self.timeouts, self.config.limits.max_message_bytes);
             tokio::spawn(
                 closing
                     .clone()
@@ -321,6 +326,7 @@ impl Gateway {
             self.tls,
             connections,
             router,
+            http::Liveness::TcpProbes,
             closing.clone(),
         ));
         supervisor.watch_hosts(start_nodes.is_some());

@@ -69,7 +69,7 @@ pub use self::site::EmbeddedFile;
 pub(crate) use self::{
     access::{Access, Authenticated},
     page::options as leptos_options,
-    serve::{listen, serve},
+    serve::{Liveness, listen, serve},
     site::{embed, page_files},
 };
 use crate::{

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
 };
 use wiber_net::secrets::key_file::KeyFile;
 
-use super::refusal::Refusal;
+use super::{refusal::Refusal, warnings::refuse_signed};
 
 /// The keys that are accepted for token signatures.
 pub(super) struct Keys {
@@ -48,8 +48,9 @@ impl Keys {
         Ok(Self { all, audience })
     }
 
-    /// Checks the signature and `aud`, and returns the claims. The caller checks `exp` and `nbf`.
-    pub(super) fn verify<T: DeserializeOwned>(&self, token: &str) -> Result<T, Refusal> {
+    /// Checks the signature and `aud`, and returns the claims. Returns `None` if no key has signed the token.
+    /// The caller checks `exp` and `nbf`.
+    pub(super) fn verify<T: DeserializeOwned>(&self, token: &str) -> Result<Option<T>, Refusal> {
         let header = jsonwebtoken::decode_header(token)
             .map_err(|_| Refusal::invalid_token("expected a signed JWT"))?;
         let mut validation = Validation::new(header.alg);
@@ -61,18 +62,25 @@ impl Keys {
         }
         for key in &*self.all.read() {
             let error = match jsonwebtoken::decode(token, key, &validation) {
-                Ok(decoded) => return Ok(decoded.claims),
+                Ok(decoded) => return Ok(Some(decoded.claims)),
                 Err(error) => error,
             };
-            return Err(Refusal::invalid_token(match error.kind() {
-                ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm | ErrorKind::Base64(_) => continue,
-                ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_) => {
-                    "`aud` differs from --app-audience"
+            // The library finds these faults only after it has verified the signature.
+            return Err(refuse_signed(match error.kind() {
+                ErrorKind::InvalidAudience if self.audience.is_none() => {
+                    "it has the claim `aud`, so the gateway needs --app-audience with that value"
                 }
-                _ => "the claims are no JSON object, or `nbf` or `aud` is malformed",
+                ErrorKind::InvalidAudience => "`aud` differs from --app-audience",
+                ErrorKind::MissingRequiredClaim(_) => {
+                    "it lacks the claim `aud`, which --app-audience demands"
+                }
+                ErrorKind::Json(_) | ErrorKind::InvalidClaimFormat(_) => {
+                    "the claims are no JSON object, or `nbf` or `aud` is malformed"
+                }
+                _ => continue,
             }));
         }
-        Err(Refusal::invalid_token("no key of the gateway has signed it"))
+        Ok(None)
     }
 }
 

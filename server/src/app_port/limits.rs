@@ -5,7 +5,7 @@
 
 use std::{
     num::{NonZeroU32, NonZeroU64},
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    sync::atomic::AtomicU32,
     time::Duration,
 };
 
@@ -29,8 +29,15 @@ const MAX_RUNNING_PAGES: usize = 16;
 /// A request that a rate limit refuses costs this many extra units of the `Input` limit, which delays the client. This
 /// slows a flooding client down until only about half of its requests are refused.
 const REFUSAL_UNITS: u32 = 16;
-/// The frame size limit includes this many extra bytes, because an SDK sends all its subscriptions in one frame.
-const FRAME_EXTRA_BYTES: usize = 256 << 10;
+/// The limit of a command leaves this much room beside a message, and `CHANNEL_BYTES` for each subscription. A `connect`
+/// can name each channel in the claims `channels` and `caps`, and with its saved position.
+const COMMAND_EXTRA_BYTES: usize = 256 << 10;
+const CHANNEL_BYTES: usize = 1 << 10;
+/// In this time, a user may open all their subscriptions once, beside all rates. A reconnect needs that within the 5 s
+/// that an SDK waits, however low the rates are.
+const RECONNECT_PERIOD: Duration = Duration::from_secs(10);
+/// The sockets of a user who meets a limit are pinged at most once in this time.
+const URGENT_PING_INTERVAL: Duration = Duration::from_secs(15);
 /// By default, a user may store `1 / DAILY_SHARE_DIVISOR` of the users' free disk space in a day, and at least
 /// `MIN_DAILY_BYTES` more than one message.
 const DAILY_SHARE_DIVISOR: u64 = 100;
@@ -97,9 +104,9 @@ impl Limits {
         self.bytes_per_day.map_or(share, NonZeroU64::get)
     }
 
-    /// Returns the size of the largest frame. A larger one closes the socket.
-    pub(super) fn max_frame_bytes(&self) -> usize {
-        2 * self.size_bytes as usize + FRAME_EXTRA_BYTES
+    /// Returns the size of the largest command. A larger one closes the socket.
+    pub(super) fn max_command_bytes(&self) -> usize {
+        2 * self.size_bytes as usize + COMMAND_EXTRA_BYTES + self.subscriptions as usize * CHANNEL_BYTES
     }
 }
 
@@ -125,23 +132,29 @@ pub(super) enum WaitingRateLimit {
 /// [refilled](Self::is_fully_replenished), so reconnecting does not reset them.
 pub(super) struct Account {
     pub limits: Limits,
-    pub sockets: AtomicU32,
     pub subscriptions: AtomicU32,
     /// Limits the pages of history and lists that are read for the user at once.
     pub page_turns: tokio::sync::Semaphore,
     rates: Mutex<[Instant; 4]>,
     paces: Mutex<[Instant; 2]>,
+    /// When the allowance for a reconnect's subscriptions is full again.
+    reconnect_paid_at: Mutex<Instant>,
+    /// The numbers of the user's sockets in the roster.
+    pub socket_ids: Mutex<Vec<u64>>,
+    next_urgent_ping_at: Mutex<Instant>,
 }
 
 impl Account {
     pub(super) fn new(limits: Limits, now: Instant) -> Self {
         Self {
             limits,
-            sockets: 0.into(),
             subscriptions: 0.into(),
             page_turns: tokio::sync::Semaphore::new(MAX_RUNNING_PAGES),
             rates: Mutex::new([now; 4]),
             paces: Mutex::new([now; 2]),
+            reconnect_paid_at: Mutex::new(now),
+            socket_ids: Mutex::default(),
+            next_urgent_ping_at: Mutex::new(now),
         }
     }
 
@@ -150,9 +163,32 @@ impl Account {
         self.try_consume_part(rate, 1, now)
     }
 
-    /// Counts a subscription as half a read, because it reads no log.
+    /// Counts a subscription. Beyond those of a reconnect, it is half a read, because it reads no log.
     pub(super) fn try_subscribe(&self, now: Instant) -> Result<(), Refusal> {
+        if self.take_from_reconnect(now) {
+            return Ok(());
+        }
         self.try_consume_part(RefusingRateLimit::Reads, 2, now)
+    }
+
+    fn take_from_reconnect(&self, now: Instant) -> bool {
+        let mut paid_at = self.reconnect_paid_at.lock();
+        let later = now.max(*paid_at) + RECONNECT_PERIOD / self.limits.subscriptions;
+        let is_allowed = later <= now + RECONNECT_PERIOD;
+        if is_allowed {
+            *paid_at = later;
+        }
+        is_allowed
+    }
+
+    /// Returns whether the user's sockets may be pinged out of turn, and then starts a new interval.
+    pub(super) fn try_urgent_ping(&self, now: Instant) -> bool {
+        let mut next_at = self.next_urgent_ping_at.lock();
+        let is_allowed = *next_at <= now;
+        if is_allowed {
+            *next_at = now + URGENT_PING_INTERVAL;
+        }
+        is_allowed
     }
 
     fn try_consume_part(&self, rate: RefusingRateLimit, parts: u32, now: Instant) -> Result<(), Refusal> {
@@ -184,6 +220,9 @@ impl Account {
 
     /// Counts a subscription without refusing it. Later reads are refused until the rate has made up for it.
     pub(super) fn overdraw_reads(&self, now: Instant) {
+        if self.take_from_reconnect(now) {
+            return;
+        }
         let paid_at = &mut self.rates.lock()[RefusingRateLimit::Reads as usize];
         *paid_at = now.max(*paid_at) + SECOND / self.limits.reads_per_s / 2;
     }
@@ -230,14 +269,21 @@ impl Account {
             ),
             WaitingRateLimit::Records => (reads_per_s.saturating_mul(RECORDS_PER_READ), 1 << 10),
         };
+        let burst = match pace {
+            WaitingRateLimit::Input => {
+                BURST_WINDOW + SECOND * self.limits.subscriptions.saturating_mul(2) / per_s
+            }
+            WaitingRateLimit::Records => BURST_WINDOW,
+        };
         let paid_at = &mut self.paces.lock()[pace as usize];
         *paid_at = now.max(*paid_at) + SECOND * units(unit_bytes) / per_s;
-        (*paid_at > now + BURST_WINDOW).then(|| *paid_at - BURST_WINDOW)
+        (*paid_at > now + burst).then(|| *paid_at - burst)
     }
 
     /// Returns whether the account is equivalent to a new one, so that it can be dropped.
     pub(super) fn is_fully_replenished(&self, now: Instant) -> bool {
-        self.sockets.load(Relaxed) == 0
+        self.socket_ids.lock().is_empty()
+            && *self.reconnect_paid_at.lock() <= now
             && self
                 .rates
                 .lock()
@@ -267,6 +313,23 @@ mod tests {
         assert!(account.spend(WaitingRateLimit::Input, 0, now).is_some());
         assert_eq!(taken(RefusingRateLimit::Conversations, now), 60);
         assert!(!account.is_fully_replenished(now + HOUR / 2) && account.is_fully_replenished(now + HOUR));
+    }
+
+    #[test]
+    fn the_lowest_rates_leave_room_for_all_subscriptions_of_a_reconnect() {
+        let start = Instant::now();
+        let changes = ["reads=1", "messages=1", "subscriptions=2000"].map(str::to_owned);
+        let account = Account::new(Limits::from_overrides(&changes).unwrap(), start);
+        for _ in 0..2_000 {
+            assert_eq!(account.try_subscribe(start), Ok(()));
+            // The frame and its command.
+            assert_eq!(account.spend(WaitingRateLimit::Input, 0, start), None);
+            assert_eq!(account.spend(WaitingRateLimit::Input, 0, start), None);
+        }
+        assert_eq!(
+            (0..100).filter(|_| account.try_subscribe(start).is_ok()).count(),
+            10
+        );
     }
 
     #[test]

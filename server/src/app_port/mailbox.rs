@@ -1,7 +1,13 @@
 //! A socket's mailbox. It holds the answers to commands, the events of other users and close requests. Records
 //! do not pass through the mailbox.
 
-use std::{sync::Arc, task::Waker};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::Waker,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -28,6 +34,7 @@ pub(super) struct Mailbox {
     pub codec: Codec,
     pub connection: Arc<Connection>,
     contents: Mutex<Contents>,
+    is_ping_requested: AtomicBool,
 }
 
 #[derive(Default)]
@@ -50,6 +57,7 @@ impl Mailbox {
             codec,
             connection,
             contents: Mutex::default(),
+            is_ping_requested: false.into(),
         }
     }
 
@@ -84,6 +92,17 @@ impl Mailbox {
         let mut contents = self.contents.lock();
         contents.closed.get_or_insert(reason);
         contents.wake();
+    }
+
+    /// Makes the socket ping its client now, and close unless the client answers soon.
+    pub(super) fn request_ping(&self) {
+        self.is_ping_requested.store(true, Relaxed);
+        self.contents.lock().wake();
+    }
+
+    /// Call this after [`Self::take`], so that no request is missed.
+    pub(super) fn take_ping_request(&self) -> bool {
+        self.is_ping_requested.swap(false, Relaxed)
     }
 
     pub(super) fn check_open(&self) -> Result<(), Refusal> {

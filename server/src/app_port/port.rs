@@ -4,9 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use wiber_net::pending::PendingLogins;
 
-use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
+use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store, strangers::Strangers};
 
 /// How often disconnected users are forgotten.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -18,7 +17,7 @@ pub(super) struct Port {
     pub store: Store,
     pub roster: Arc<Roster>,
     /// The sockets that have not shown a token yet.
-    pub strangers: PendingLogins,
+    pub strangers: Arc<Strangers>,
     pub ping_s: u32,
     pub closing: CancellationToken,
 }

@@ -11,6 +11,7 @@ use crate::app_figures::Cause;
 
 /// Codes from this value on close the socket. An SDK reconnects if the close code is below 3500.
 const FIRST_CLOSE_CODE: u16 = 3000;
+pub(super) const NOT_AVAILABLE_CODE: u16 = 108;
 
 /// An error in the answer to a command, or the reason to close a socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,7 @@ impl Refusal {
         "the token's `iat` or `nbf` is in the future: try again later",
     );
     pub(super) const LATE_REFRESH: Self = Self::uncounted(100, "the subscription has ended: subscribe again");
+    pub(super) const NOT_CONNECTED: Self = Self::new(100, Cause::BadRequest, "send `connect` first");
     pub(super) const DENIED: Self = Self::new(103, Cause::Permission, "permission denied");
     pub(super) const UNSORTED_CONVERSATION: Self = Self::new(
         103,
@@ -70,6 +72,12 @@ impl Refusal {
     );
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
+    /// An SDK sends its last subscription token again after a reconnect. The code makes it fetch a new one.
+    pub(super) const OUTDATED_TOKEN: Self = Self::new(
+        109,
+        Cause::ExpiredToken,
+        "token expired: it is for another connection, or from before a removal",
+    );
     pub(super) const UNRECOVERABLE: Self = Self::uncounted(112, "unrecoverable position");
     pub(super) const LOST_POSITION: Self = Self::uncounted(
         112,
@@ -102,18 +110,16 @@ impl Refusal {
         Cause::BadRequest,
         "bad request: this is no command of the protocol",
     );
-    pub(super) const CONNECT_OUT_OF_ORDER: Self = Self::new(
-        3501,
-        Cause::BadRequest,
-        "bad request: send `connect` first, and only once",
-    );
+    pub(super) const SECOND_CONNECT: Self =
+        Self::new(3501, Cause::BadRequest, "bad request: send `connect` only once");
+    /// Not the protocol's 3502, after which an SDK never connects again. A slow link or a slow backend can be the cause.
     pub(super) const TOKEN_TIMEOUT: Self =
-        Self::new(3502, Cause::InvalidToken, "stale: no valid token in time");
+        Self::new(3012, Cause::InvalidToken, "stale: no valid token in time");
     pub(super) const USER_REMOVED: Self = Self::new(3503, Cause::RemovedUser, "this user was removed");
     pub(super) const MALFORMED_FRAME: Self =
         Self::new(1002, Cause::BadRequest, "the frame violates RFC 6455");
     pub(super) const NOT_UTF8: Self = Self::new(1007, Cause::BadRequest, "a text message must be UTF-8");
-    pub(super) const LARGE_FRAME: Self = Self::new(1009, Cause::Size, "the frame is too large");
+    pub(super) const LARGE_COMMAND: Self = Self::new(1009, Cause::Size, "the command is too large");
 
     const fn new(code: u16, cause: Cause, text: &'static str) -> Self {
         Self {
@@ -148,7 +154,7 @@ impl Refusal {
     }
 
     pub(super) fn not_available(detail: &str) -> Self {
-        Self::with_detail(108, Cause::BadRequest, "not available", detail)
+        Self::with_detail(NOT_AVAILABLE_CODE, Cause::BadRequest, "not available", detail)
     }
 
     pub(super) fn too_fast(cause: Cause, detail: &str) -> Self {
@@ -163,8 +169,10 @@ impl Refusal {
         self.code >= FIRST_CLOSE_CODE
     }
 
+    /// An SDK repeats a command after a temporary error. After any other, it gives its connection or subscription up.
     pub(super) fn is_temporary(&self) -> bool {
-        matches!(self.code, 100 | 111)
+        // The SDK for Java can subscribe twice, and would end the first subscription after a final 105.
+        matches!(self.code, 100 | 105 | 111)
     }
 
     /// Makes this refusal affect only one subscription, instead of closing the whole socket. Used when only that
@@ -172,6 +180,14 @@ impl Refusal {
     pub(super) fn for_subscription(mut self) -> Self {
         if self.closes_socket() {
             self.code = Self::DENIED.code;
+        }
+        self
+    }
+
+    /// Makes this refusal temporary if it has the code `final_code`.
+    pub(super) fn temporary_instead_of(mut self, final_code: u16) -> Self {
+        if self.code == final_code {
+            self.code = Self::UNAVAILABLE.code;
         }
         self
     }

@@ -117,18 +117,38 @@ impl Roster {
         let account = accounts
             .entry(user.to_owned())
             .or_insert_with(|| Account::new(self.limits, Instant::now()).into());
-        if account.sockets.load(Relaxed) >= self.limits.sockets {
+        let mut socket_ids = account.socket_ids.lock();
+        if socket_ids.len() >= self.limits.sockets as usize {
+            drop(socket_ids);
+            self.find_dead_sockets(account, None);
             return Err(Refusal::TOO_MANY_SOCKETS);
         }
-        if account.sockets.fetch_add(1, Relaxed) == 0 {
+        let id = self.last_id.fetch_add(1, Relaxed);
+        socket_ids.push(id);
+        if socket_ids.len() == 1 {
             self.figures.users.fetch_add(1, Relaxed);
         }
         self.figures.sockets.fetch_add(1, Relaxed);
         Ok(RegisteredSocket {
             roster: self.clone(),
             account: account.clone(),
-            id: self.last_id.fetch_add(1, Relaxed),
+            id,
         })
+    }
+
+    /// Pings the sockets of a user who has met a limit, except for the `refused` one. A phone that changes its network
+    /// leaves a dead socket behind, which would keep its place and its subscriptions until a regular ping fails.
+    fn find_dead_sockets(&self, account: &Account, refused: Option<&Arc<Mailbox>>) {
+        if !account.try_urgent_ping(Instant::now()) {
+            return;
+        }
+        let ids = account.socket_ids.lock().clone();
+        let sockets = self.sockets.lock();
+        for (_, mailbox) in ids.iter().filter_map(|id| sockets.get(id)) {
+            if refused.is_none_or(|refused| !Arc::ptr_eq(refused, mailbox)) {
+                mailbox.request_ping();
+            }
+        }
     }
 
     /// Registers a subscription of `user`, or refuses it if the user has too many. The subscription gets events once
@@ -145,11 +165,14 @@ impl Roster {
             .account
             .subscriptions
             .fetch_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
-        // Refuse with a temporary error, so that the client retries. A retry can succeed, because the subscriptions of
-        // the user's dead sockets stop counting after a while.
-        counted.map_err(|_| {
-            Refusal::too_fast(Cause::Subscriptions, &format!("a user has {max} subscriptions"))
-        })?;
+        if counted.is_err() {
+            self.find_dead_sockets(&user.account, Some(mailbox));
+            // The error is temporary, because a retry succeeds once the dead sockets are closed.
+            return Err(Refusal::too_fast(
+                Cause::Subscriptions,
+                &format!("a user has {max} subscriptions"),
+            ));
+        }
         self.figures.subscriptions.fetch_add(1, Relaxed);
         let recipient = Arc::new(Recipient {
             who: user.who(),
@@ -337,18 +360,16 @@ pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {
 }
 
 impl RegisteredSocket {
-    /// Checks that a further token of the socket's user is newer than the user's last removal. No node is asked, because
+    /// Returns whether a further token of the socket's user is newer than the user's last removal. No node is asked, because
     /// a later removal closes the socket.
-    pub(super) fn check_token_time(&self, store: &Store, issued_s: Option<i64>) -> Result<(), Refusal> {
+    pub(super) fn is_after_removal(&self, store: &Store, issued_s: Option<i64>) -> bool {
         let admission = self
             .roster
             .sockets
             .lock()
             .get(&self.id)
             .map(|(admission, _)| *admission);
-        (admission.filter(|admission| admission.covers(issued_s) && !store.is_removed(admission)))
-            .map(drop)
-            .ok_or(Refusal::USER_REMOVED)
+        admission.is_some_and(|admission| admission.covers(issued_s) && !store.is_removed(&admission))
     }
 
     /// Registers the socket to be closed when its user is removed, or when removals are overdue. Closes it at once if
@@ -370,7 +391,9 @@ impl Drop for RegisteredSocket {
     fn drop(&mut self) {
         self.roster.sockets.lock().remove(&self.id);
         self.roster.figures.sockets.fetch_sub(1, Relaxed);
-        if self.account.sockets.fetch_sub(1, Relaxed) == 1 {
+        let mut socket_ids = self.account.socket_ids.lock();
+        socket_ids.retain(|id| *id != self.id);
+        if socket_ids.is_empty() {
             self.roster.figures.users.fetch_sub(1, Relaxed);
         }
     }

@@ -10,18 +10,13 @@ use axum::{
     response::Response,
     routing::get,
 };
-use futures_util::FutureExt as _;
 use serde_json::{Value, json};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use wiber_net::pending::LOGIN_TIMEOUT;
 
 use super::{
     mailbox::Mailbox,
     port::Port,
-    refusal::Refusal,
     session::Session,
-    socket::{UNAUTHENTICATED_FRAME_BYTES, UserSocket},
+    socket::UserSocket,
     wire::{Codec, JSON_PROTOCOL, PROTOBUF_PROTOCOL},
 };
 use crate::{
@@ -33,6 +28,8 @@ use crate::{
 };
 
 pub(super) const SOCKET_PATH: &str = "/connection/websocket";
+/// The largest length that RFC 6455 allows. A socket reads a long frame in parts, and limits each command instead.
+const MAX_FRAME_BYTES: usize = usize::MAX / 2;
 
 pub(super) fn router(port: Arc<Port>, sockets: Sockets) -> Router {
     let unknown = format!("This port serves only {SOCKET_PATH} and /healthz.");
@@ -63,33 +60,23 @@ async fn open(
         upgrade.select_protocol(JSON_PROTOCOL);
         Codec::Json
     };
-    let (stale_at, verified) = (Instant::now() + LOGIN_TIMEOUT, CancellationToken::new());
-    let eviction = port.strangers.add(peer.ip()).await_expiry(verified.clone());
-    let eviction = eviction
-        .map(move |()| {
-            if Instant::now() < stale_at {
-                Refusal::TOO_MANY_UNAUTHENTICATED
-            } else {
-                Refusal::TOKEN_TIMEOUT
-            }
-        })
-        .boxed();
+    let stranger = port.strangers.add(peer.ip());
     let session = Session::new(
         port.clone(),
         Mailbox::new(codec, upgrade.connection.clone()),
-        verified,
+        stranger.verified.clone(),
     );
     let serve = |socket| {
-        let mut socket = UserSocket::new(socket, session, eviction);
+        let mut socket = UserSocket::new(socket, session, stranger);
         async move { socket.run().await }
     };
-    let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
+    let answer = sockets.run(upgrade, Waiting::Socket, MAX_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| {
         port.roster.figures.count_refusal(Cause::Connections);
         port.store.note_refused_socket();
     })?;
     // Exempt this socket from the HTTP server's limits on unauthenticated connections. From here until it
-    // authenticates, only `eviction` limits the socket, whichever address it comes from.
+    // authenticates, only `strangers` limits the socket, whichever address it comes from.
     upgraded.0.cancel();
     Ok(answer)
 }

@@ -3,6 +3,7 @@
 mod calls;
 mod connecting;
 mod delivering;
+mod sdk;
 mod subscribing;
 
 use std::{
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::calls::Start;
 
-use self::subscribing::Subscription;
+use self::{sdk::Sdk, subscribing::Subscription};
 use super::{
     mailbox::Mailbox,
     payload::{Payload, stored_publication},
@@ -49,19 +50,7 @@ struct State {
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: HashMap<Arc<str>, Subscription>,
-    /// Whether the token of any subscription has expired on this socket.
-    has_expired_subscription: bool,
     sdk: Sdk,
-}
-
-/// The SDKs that must reconnect where others go on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sdk {
-    /// Version 0.16 subscribes again after the codes 2500 and 2501 only on its next connection.
-    Dart,
-    /// Version 0.12 deadlocks on a temporary error in the answer to `refresh`.
-    Go,
-    Other,
 }
 
 impl Session {
@@ -70,8 +59,7 @@ impl Session {
             verified: Some(verified),
             expires_ms: i64::MAX,
             subscriptions: HashMap::new(),
-            has_expired_subscription: false,
-            sdk: Sdk::Other,
+            sdk: Sdk::default(),
         };
         Arc::new(Self {
             port,
@@ -94,11 +82,9 @@ impl Session {
                 .await
                 .map_err(Refusal::for_connection),
             (Some((user, seat, _)), request) => self.serve_request(user, seat, id, request, arrived).await,
-            (None, _) if self.state.lock().verified.is_some() => Err(Refusal::CONNECT_OUT_OF_ORDER),
-            // This command follows a `connect` that has failed. Some SDKs subscribe without waiting for the answer to
-            // `connect`. Answer with an error, but keep the socket open: if it closed, these SDKs would not fetch a new
-            // token.
-            (None, _) => Err(Refusal::EXPIRED_TOKEN),
+            // Some SDKs subscribe without waiting for the answer to `connect`, and Swift's even before it sends one. Keep
+            // the socket open: if it closed after an expired token, an SDK would not fetch a new one.
+            (None, _) => Err(Refusal::NOT_CONNECTED),
         };
         match done {
             Ok(()) => {}
@@ -125,7 +111,7 @@ impl Session {
     ) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
-            Request::Connect(_) => return Err(Refusal::CONNECT_OUT_OF_ORDER),
+            Request::Connect(_) => return Err(Refusal::SECOND_CONNECT),
             Request::Subscribe(subscribe) => {
                 return self.subscribe((user, seat), id, &subscribe, arrived).await;
             }
@@ -134,11 +120,17 @@ impl Session {
                 Answer::Unsubscribe(Empty {})
             }
             Request::Refresh(refresh) => match self.refresh(user, seat, &refresh.token).await {
-                Err(refusal) if self.state.lock().sdk == Sdk::Go => return Err(refusal.for_connection()),
+                Err(refusal) if self.state.lock().sdk.may_hang_at_refresh => {
+                    return Err(refusal.for_connection());
+                }
                 refreshed => Answer::Refresh(refreshed?),
             },
             Request::SubRefresh(refresh) => {
-                Answer::SubRefresh(self.refresh_subscription(user, seat, &refresh)?)
+                // Here, the code 109 would end the subscription for good. Its old token's end makes the SDK subscribe again.
+                let refreshed = self.refresh_subscription(user, seat, &refresh);
+                Answer::SubRefresh(
+                    refreshed.map_err(|refusal| refusal.temporary_instead_of(Refusal::EXPIRED_TOKEN.code))?,
+                )
             }
             Request::Publish(publish) if publish.kind != 0 || !publish.key.is_empty() => {
                 return Err(Refusal::not_available(
@@ -177,6 +169,7 @@ impl Session {
                 data: self.call(user, &call).await?,
             }),
             Request::Ping => Answer::Ping(Empty {}),
+            Request::Send => return Err(Refusal::not_available("use the call `send` of `rpc`")),
         };
         self.answer(id, answer);
         Ok(())

@@ -1,11 +1,13 @@
 //! Runs one user's WebSocket in one task: reads and runs commands, writes frames, sends pings, and closes the socket.
 //!
 //! Each *turn* reads the input, advances the commands, and writes all that is ready at once. While a write is blocked,
-//! the socket reads nothing and starts nothing. So it buffers at most one incoming frame, its unanswered [`Commands`],
-//! and one outgoing batch.
+//! the socket reads nothing and starts nothing. So it buffers at most one part of a message in its [`Inbox`], its
+//! unanswered [`Commands`], and one outgoing batch. Records are sent only while the [`Window`] has room.
 
 mod commands;
+mod inbox;
 mod order;
+mod window;
 
 use std::{
     future::poll_fn,
@@ -15,28 +17,31 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::Meter as _;
 
-use self::{commands::Commands, order::Scope};
+use self::{commands::Commands, inbox::Inbox, order::Scope, window::Window};
 use super::{
     limits::WaitingRateLimit,
     refusal::Refusal,
     session::Session,
-    wire::{Codec, reply::Reply},
+    strangers::Stranger,
+    wire::{Codec, command::Request, reply::Reply},
 };
-use crate::ws::{Received, Socket, Violation, round_deadline};
+use crate::{
+    connections::PongWait,
+    ws::{Received, Socket, Violation, round_deadline},
+};
 
-/// Maximum size of a frame before `connect` has succeeded.
-pub(super) const UNAUTHENTICATED_FRAME_BYTES: usize = 64 << 10;
 /// The delay for each frame and command of an unauthenticated socket, after the first `UNAUTHENTICATED_FREE_INPUTS`.
 /// This delay replaces the rate limits, because the socket has no user account yet.
 const UNAUTHENTICATED_INPUT_DELAY: Duration = Duration::from_millis(100);
 const UNAUTHENTICATED_FREE_INPUTS: u8 = 16;
 /// After this many frames and commands, the socket lets other tasks run.
 const INPUTS_PER_TURN: usize = 64;
+/// How long a socket has for its pong while another socket of the user waits for room.
+const URGENT_PONG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a socket ends. `None` if its connection is lost.
 type CloseReason = Option<Refusal>;
@@ -53,29 +58,34 @@ enum Input {
 pub(super) struct UserSocket {
     socket: Socket,
     session: Arc<Session>,
-    /// Completes when a socket without a valid token must be closed.
-    eviction: Option<BoxFuture<'static, Refusal>>,
+    /// `None` once `connect` has succeeded.
+    stranger: Option<Box<Stranger>>,
     free_inputs: u8,
     input: Input,
-    /// The part of the newest frame that has not been decoded yet.
-    frame: Bytes,
+    inbox: Inbox,
     commands: Commands,
+    window: Window,
+    /// Set while the window is full. Each pong begins a new wait.
+    pong_wait: Option<PongWait>,
     ping_at: Instant,
     /// The send time of an unanswered ping. Any input from the client resets it to `None`.
     unanswered_since: Option<Instant>,
 }
 
 impl UserSocket {
-    pub(super) fn new(socket: Socket, session: Arc<Session>, eviction: BoxFuture<'static, Refusal>) -> Self {
+    pub(super) fn new(socket: Socket, session: Arc<Session>, stranger: Stranger) -> Self {
+        let max_command_bytes = session.port.roster.limits.max_command_bytes();
         Self {
             socket,
             ping_at: next_ping(&session),
+            inbox: Inbox::new(session.mailbox.codec, max_command_bytes),
             session,
-            eviction: Some(eviction),
+            stranger: Some(stranger.into()),
             free_inputs: UNAUTHENTICATED_FREE_INPUTS,
             input: Input::Open,
-            frame: Bytes::new(),
             commands: Commands::default(),
+            window: Window::new(Instant::now()),
+            pong_wait: None,
             unanswered_since: None,
         }
     }
@@ -105,11 +115,13 @@ impl UserSocket {
                 self.flush().await?;
             }
             if std::mem::take(&mut self.commands.has_new_token) {
-                if self.session.user().is_some() && self.eviction.take().is_some() {
-                    self.socket
-                        .set_max_bytes(self.session.port.roster.limits.max_frame_bytes());
+                if self.session.user().is_some() {
+                    self.stranger = None;
                 }
                 timer.as_mut().reset(self.handle_timers()?);
+            }
+            if self.next_deadline() < timer.deadline() {
+                timer.as_mut().reset(self.next_deadline());
             }
             if has_more_input {
                 tokio::task::yield_now().await;
@@ -119,18 +131,18 @@ impl UserSocket {
 
     /// Completes when there are frames to write, or more input than one turn takes. Returns whether it is the latter.
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<bool, CloseReason>> {
-        if let Some(eviction) = &mut self.eviction
-            && let Poll::Ready(reason) = eviction.poll_unpin(context)
-        {
-            return Poll::Ready(Err(Some(reason)));
-        }
         let has_more_input = (0..INPUTS_PER_TURN).all(|_| self.poll_input(context).is_ready());
         if !self.commands.is_empty() {
             self.session.mailbox.check_open()?;
             self.commands.start(self.socket.connection.pause().is_none());
             self.commands.poll(context)?;
         }
-        self.queue(self.session.take_frames(context.waker())?);
+        if let Some(stranger) = &mut self.stranger
+            && let Poll::Ready(reason) = stranger.poll_eviction(context)
+        {
+            return Poll::Ready(Err(Some(reason)));
+        }
+        self.queue_ready_frames(context)?;
         match &self.input {
             Input::Ended(reason @ Some(_)) if self.commands.is_empty() => Poll::Ready(Err(reason.clone())),
             // A finished command has an answer to write, so the commands that wait for it get another turn.
@@ -138,6 +150,51 @@ impl UserSocket {
             Input::Ended(None) if self.commands.is_empty() => Poll::Ready(Err(None)),
             _ => Poll::Pending,
         }
+    }
+
+    /// Queues the answers and events, as many records as the window takes, and the pings that are due.
+    fn queue_ready_frames(&mut self, context: &Context<'_>) -> Result<(), Refusal> {
+        let now = Instant::now();
+        let room_bytes = self.window.room_bytes(now);
+        for frame in self.session.take_frames(context.waker(), room_bytes)? {
+            self.queue(&frame);
+            self.window.add_output(frame.len());
+            if self.window.needs_ping() && self.stranger.is_none() {
+                self.queue_ping(now);
+            }
+        }
+        if self.stranger.is_none() {
+            let is_urgent = self.session.mailbox.take_ping_request();
+            if is_urgent {
+                self.ping_at = now + URGENT_PONG_TIMEOUT;
+                self.unanswered_since = Some(now);
+            }
+            if is_urgent || self.window.needs_ping() {
+                self.queue_ping(now);
+            }
+        }
+        self.update_pong_wait(now);
+        Ok(())
+    }
+
+    fn update_pong_wait(&mut self, now: Instant) {
+        if self.window.room_bytes(now) > 0 {
+            self.pong_wait = None;
+        } else if self.pong_wait.is_none() {
+            self.pong_wait = Some(self.socket.connection.await_pong());
+        }
+    }
+
+    /// Returns whether a ping was waiting for this pong.
+    fn handle_pong(&mut self) -> bool {
+        self.pong_wait = None;
+        self.window.add_pong(Instant::now())
+    }
+
+    /// Returns when the next ping is due, or a full window stops waiting for a pong.
+    fn next_deadline(&self) -> Instant {
+        let pong_deadline = self.pong_wait.as_ref().and(self.window.pong_deadline());
+        pong_deadline.map_or(self.ping_at, |deadline| deadline.min(self.ping_at))
     }
 
     /// Writes the queued frames. The running commands go on meanwhile, because other users can share their requests to
@@ -157,7 +214,7 @@ impl UserSocket {
     /// Takes one frame or one command.
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The outcome of `connect` decides which limits apply to the next input.
-        if !self.commands.has_room() || self.eviction.is_some() && !self.commands.is_empty() {
+        if !self.commands.has_room() || self.stranger.is_some() && !self.commands.is_empty() {
             return Poll::Pending;
         }
         match &mut self.input {
@@ -166,7 +223,11 @@ impl UserSocket {
             Input::Ended(_) => return Poll::Pending,
         }
         self.input = Input::Open;
-        let taken = if self.frame.is_empty() {
+        let taken = if self.inbox.needs_input() {
+            if let Some(stranger) = &mut self.stranger {
+                stranger.reserve(self.inbox.needed_bytes());
+            }
+            self.socket.set_part_bytes(self.inbox.wanted_bytes());
             let received = ready!(pin!(self.socket.receive()).poll(context));
             received.map(|received| self.handle_frame(received))
         } else {
@@ -183,35 +244,52 @@ impl UserSocket {
     fn handle_frame(&mut self, received: Result<Received, Violation>) -> Result<(), Refusal> {
         self.unanswered_since = None;
         match received {
-            Ok(Received::Text(text)) => self.frame = text.into(),
-            Ok(Received::Binary(bytes)) => self.frame = bytes.into(),
-            Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
+            Ok(Received::Text(text)) => self.handle_message(text.into()),
+            Ok(Received::Binary(bytes)) => self.handle_message(bytes),
+            Ok(Received::Part(bytes)) => {
+                self.charge_input(bytes.len());
+                self.inbox.add_part(bytes);
+            }
+            Ok(Received::Ping(data)) => {
+                self.socket.queue_pong(&data);
+                self.charge_input(0);
+            }
             Ok(Received::Close(code)) => return Err(Refusal::uncounted(code.into(), "")),
-            Ok(Received::Other) => {}
-            Err(Violation::TooLarge) => return Err(Refusal::LARGE_FRAME),
+            Ok(Received::Other) => self.charge_input(0),
+            Err(Violation::TooLarge) => return Err(Refusal::LARGE_COMMAND),
             Err(Violation::NotUtf8) => return Err(Refusal::NOT_UTF8),
             Err(Violation::Malformed) => return Err(Refusal::MALFORMED_FRAME),
         }
-        self.charge_input(self.frame.len());
         Ok(())
     }
 
-    fn take_command(&mut self) -> Result<(), Refusal> {
-        let bytes_before = self.frame.len();
-        let command = self.session.mailbox.codec.take_command(&mut self.frame)?;
-        if self.frame.is_empty() {
-            // Release the frame, because even an empty slice of it would keep the whole frame in memory.
-            self.frame = Bytes::new();
+    fn handle_message(&mut self, bytes: Vec<u8>) {
+        // The gateway has asked for this pong, so it does not count towards the user's rate.
+        let is_awaited_pong = self.inbox.is_between_messages()
+            && self.session.mailbox.codec.is_pong(&bytes)
+            && self.handle_pong();
+        if !is_awaited_pong {
+            self.charge_input(bytes.len());
+            self.inbox.add_end(bytes);
         }
+    }
+
+    fn take_command(&mut self) -> Result<(), Refusal> {
+        let Some((command, bytes)) = self.inbox.take_command()? else {
+            return Ok(());
+        };
         let is_near_limit = self.session.user().is_some_and(|user| {
             user.account.subscriptions.load(Relaxed) as usize + self.commands.len()
                 >= user.account.limits.subscriptions as usize
         });
         match (command.id, command.into_request()) {
-            (0, None) => {}
+            (0, None) => {
+                self.handle_pong();
+            }
+            (0, Some(Request::Send)) => {}
             (id @ 1.., Some(request)) => self.commands.push(
                 Scope::of(&request, is_near_limit),
-                bytes_before - self.frame.len(),
+                bytes,
                 Box::pin(self.session.clone().execute(id, request, Instant::now())),
             ),
             _ => return Err(Refusal::BAD_FRAME),
@@ -241,27 +319,31 @@ impl UserSocket {
             // Do not close the socket for a missing pong if the delay can be harmless. The ping can be queued behind
             // records that the client is still reading. The pong can be queued behind commands that have not run yet.
             let is_excused = matches!(self.input, Input::Paused(_))
-                || !self.frame.is_empty()
+                || !self.inbox.needs_input()
                 || !self.commands.is_empty()
                 || self.session.mailbox.connection.resumed_at() > self.unanswered_since;
             if self.unanswered_since.is_some() && !is_excused {
                 return Err(Refusal::NO_PONG);
             }
             self.ping_at = next_ping(&self.session);
-            if self.eviction.is_none() {
+            if self.stranger.is_none() {
                 self.unanswered_since = Some(now);
-                self.queue([self.session.mailbox.codec.encode(&Reply::default())]);
+                self.queue_ping(now);
             }
         }
+        self.update_pong_wait(now);
         Ok(now + Duration::from_millis(valid_ms).min(self.ping_at - now))
     }
 
-    fn queue(&mut self, frames: impl IntoIterator<Item = Bytes>) {
-        for frame in frames {
-            match self.session.mailbox.codec {
-                Codec::Json => self.socket.queue_text(&frame),
-                Codec::Protobuf => self.socket.queue_binary(&frame),
-            }
+    fn queue_ping(&mut self, now: Instant) {
+        self.queue(&self.session.mailbox.codec.encode(&Reply::default()));
+        self.window.add_ping(now);
+    }
+
+    fn queue(&mut self, frame: &[u8]) {
+        match self.session.mailbox.codec {
+            Codec::Json => self.socket.queue_text(frame),
+            Codec::Protobuf => self.socket.queue_binary(frame),
         }
     }
 }

@@ -34,6 +34,7 @@ pub(super) use self::{
 };
 use super::{
     limits::RefusingRateLimit, refusal::Refusal, rights::Right, room_followers::RoomFollowers, user::User,
+    warnings::tell_of_refused_token,
 };
 use crate::{
     app_figures::{AppFigures, Cause},
@@ -115,7 +116,10 @@ impl Store {
             .admit(user.name(), issued_s)
             .await
             .map_err(|why| match why {
-                NotAdmitted::Removed => Refusal::USER_REMOVED,
+                NotAdmitted::Removed => {
+                    tell_of_refused_token("it is from before its user's removal, or has no `iat`");
+                    Refusal::USER_REMOVED
+                }
                 NotAdmitted::Unavailable => Refusal::UNAVAILABLE,
             })
     }

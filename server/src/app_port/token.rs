@@ -10,7 +10,7 @@ use super::{
     keys::Keys,
     refusal::Refusal,
     rights::{Capability, GUARDED_CALLS, RightSet},
-    warnings::warn_once,
+    warnings::{refuse_signed, tell_of_refused_token, warn_once},
 };
 
 /// Maximum size of a token's `info` claim. It is limited because every gateway stores the `info` of each client that is
@@ -110,10 +110,15 @@ fn broken_claim_rule(given: &Value) -> &'static str {
         .map_or("`sub` must be a string", |(_, rule)| rule)
 }
 
-/// Refuses a token with a valid signature for good. The operator is told, because the backend has made the mistake.
-pub(super) fn refuse_signed(fault: &'static str) -> Refusal {
-    warn_once(fault, format_args!("refusing a correctly signed token: {fault}"));
-    Refusal::invalid_token(fault)
+/// A device that has slept through a change of keys comes back with an expired token, and must fetch a new one. Its
+/// claims are not verified, so they only choose between two refusals.
+fn refuse_unknown_signature(token: &str, now_ms: i64) -> Refusal {
+    match jsonwebtoken::dangerous::insecure_decode::<Claims>(token) {
+        Ok(decoded) if decoded.claims.exp.0.min(decoded.claims.expires_ms()) <= now_ms => {
+            Refusal::EXPIRED_TOKEN
+        }
+        _ => Refusal::invalid_token("no key of the gateway has signed it"),
+    }
 }
 
 fn warn_of_ignored_claims(given: &Value, is_for_subscription: bool) {
@@ -144,7 +149,9 @@ impl Claims {
         channel: Option<&str>,
         now_ms: i64,
     ) -> Result<Self, Refusal> {
-        let given: Value = keys.verify(token)?;
+        let given: Value = keys
+            .verify(token)?
+            .ok_or_else(|| refuse_unknown_signature(token, now_ms))?;
         let claims = Self::deserialize(&given).map_err(|_| refuse_signed(broken_claim_rule(&given)))?;
         warn_of_ignored_claims(&given, claims.channel.is_some());
         let start_ms = claims
@@ -173,6 +180,9 @@ impl Claims {
         } else if claims.expire_at.is_some_and(|at| at.0 > LATEST_EXP_MS) {
             "`expire_at` counts seconds, not milliseconds"
         } else if end_ms <= now_ms {
+            tell_of_refused_token(
+                "it has expired. If new tokens do so, check the clocks of the backend and of this gateway",
+            );
             return Err(Refusal::EXPIRED_TOKEN);
         } else if is_early {
             warn_once(

@@ -46,6 +46,14 @@ impl Codec {
         command.ok_or(Refusal::BAD_FRAME)
     }
 
+    /// Returns whether a frame has only the empty command, which answers a ping.
+    pub(super) fn is_pong(self, frame: &[u8]) -> bool {
+        match self {
+            Self::Json => matches!(frame, b"{}" | b"{}\n"),
+            Self::Protobuf => frame == [0],
+        }
+    }
+
     /// Returns the payload of the frame for `reply`.
     pub(super) fn encode(self, reply: &Reply) -> Bytes {
         match self {

@@ -64,6 +64,8 @@ struct State {
     blocked_since: Option<Instant>,
     /// When the socket last accepted a write after it had been blocked.
     resumed_at: Option<Instant>,
+    /// Since when output has waited for the client to confirm earlier output.
+    awaits_pong_since: Option<Instant>,
     is_excused: bool,
     is_slow_reader: bool,
 }
@@ -97,6 +99,7 @@ impl Connection {
                 idle_since: Instant::now(),
                 blocked_since: None,
                 resumed_at: None,
+                awaits_pong_since: None,
                 is_excused: false,
                 is_slow_reader: false,
             }),
@@ -151,6 +154,14 @@ impl Connection {
         self.state.lock().is_excused = is_excused;
     }
 
+    /// Notes that output waits for the client's pong, until the returned value is dropped. The client can then be
+    /// disconnected if others need its memory, like one whose socket is blocked.
+    pub(crate) fn await_pong(self: &Arc<Self>) -> PongWait {
+        self.state.lock().awaits_pong_since = Some(Instant::now());
+        self.all.blocked.fetch_add(1, Relaxed);
+        PongWait(self.clone())
+    }
+
     pub(super) fn set_blocked(&self, is_blocked: bool) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if let Some(since) = state.blocked_since {
@@ -162,13 +173,18 @@ impl Connection {
 
     pub(super) fn stall(&self, now: Instant) -> Option<Stall> {
         let state = self.state.lock();
-        let since = state.blocked_since.filter(|_| !self.closed.is_cancelled())?;
+        let since = state
+            .blocked_since
+            .or(state.awaits_pong_since)
+            .filter(|_| !self.closed.is_cancelled())?;
+        // A pong comes only after a whole frame, which can take long on a slow link. The socket's pings limit this wait.
+        let only_awaits_pong = state.blocked_since.is_none();
         Some(Stall {
             bytes: self.held_bytes.load(Relaxed),
             time: now - since,
-            is_excused: state.is_excused,
+            is_excused: state.is_excused || only_awaits_pong,
             is_long: now - since
-                >= if state.is_slow_reader {
+                >= if state.is_slow_reader || only_awaits_pong {
                     SLOW_READER_STALL_GRACE
                 } else {
                     STALL_GRACE
@@ -282,6 +298,16 @@ impl Drop for RequestGuard {
         let mut state = self.0.state.lock();
         state.requests -= 1;
         state.idle_since = Instant::now();
+    }
+}
+
+/// See [`Connection::await_pong`].
+pub(crate) struct PongWait(Arc<Connection>);
+
+impl Drop for PongWait {
+    fn drop(&mut self) {
+        self.0.state.lock().awaits_pong_since = None;
+        self.0.all.blocked.fetch_sub(1, Relaxed);
     }
 }
 

@@ -1,15 +1,23 @@
 //! Accepts HTTP connections and serves requests on them.
 //!
-//! A client must send a request's head within a time limit, so that slow clients cannot occupy all connections
+//! A client must send its first request's head within a time limit, so that slow clients cannot occupy all connections
 //! (slowloris). Unauthenticated clients on other machines can occupy at most half of the connections.
 //! [`crate::connections`] has the other limits.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use axum::{
     Router,
     extract::ConnectInfo,
-    http::{StatusCode, header},
+    http::{HeaderValue, StatusCode, header},
     middleware::from_fn,
 };
 use futures_util::{FutureExt as _, TryFutureExt as _};
@@ -18,7 +26,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
     sync::Semaphore,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -47,15 +55,22 @@ const TLS_HANDSHAKE: u8 = 22;
 /// Maximum size of the encrypted output that is buffered for a client: one TLS record. This buffer does not count
 /// towards the memory budget.
 const TLS_BUFFER_BYTES: usize = 16 << 10;
-const HEAD_LIMITS: HeadLimits = HeadLimits {
-    timeout: Duration::from_secs(10),
-    bytes: 32 << 10,
-};
+/// How long a new connection has for each step of TLS, and for the head of its first request.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HEAD_BYTES: usize = 32 << 10;
 /// Timeout for the requests that are still in progress at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How many new connections can wait to be accepted. Thousands of clients reconnect together after a restart.
 const BACKLOG: i32 = 4_096;
+
+/// How a port notices that the machine of an idle client has vanished.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    TcpProbes,
+    /// The port pings its sockets. TCP's probes would wake a phone's radio between two pings.
+    OwnPings,
+}
 
 /// Opens a port. Also returns the bound address, which has the actual port number if port 0 was requested.
 pub(crate) async fn listen(wanted: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
@@ -72,6 +87,7 @@ pub(crate) async fn serve(
     tls: Option<Https>,
     all: Arc<Connections>,
     router: Router,
+    liveness: Liveness,
     closing: CancellationToken,
 ) {
     // Do not limit the number of connections in the acceptor. At its limit, the acceptor would refuse a new connection,
@@ -108,12 +124,18 @@ pub(crate) async fn serve(
             None if let Ok(permit) = tls_refusals.clone().try_acquire_owned() => (permit, too_many.clone()),
             None => continue,
         };
+        if liveness == Liveness::OwnPings
+            && let Err(error) = socket2::SockRef::from(&stream).set_keepalive(false)
+        {
+            tracing::debug!(%error, %peer, "cannot turn TCP's probes off");
+        }
         let socket = CountedSocket::new(stream, peer, &all, permit);
         let stranger = (!peer.ip().to_canonical().is_loopback()).then(|| strangers.add(peer.ip()));
         let (connection, authenticated) = (socket.connection.clone(), CancellationToken::new());
         let server = Server {
             connection: connection.clone(),
             authenticated: Authenticated(authenticated.clone()),
+            has_login_deadline: stranger.is_some(),
             peer,
             router,
             closing: closing.clone(),
@@ -161,6 +183,8 @@ pub(crate) async fn serve(
 struct Server {
     connection: Arc<Connection>,
     authenticated: Authenticated,
+    /// Whether the connection is closed unless it authenticates in time.
+    has_login_deadline: bool,
     peer: SocketAddr,
     router: Router,
     closing: CancellationToken,
@@ -168,23 +192,43 @@ struct Server {
 
 impl Server {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<()> {
+        let limits = HeadLimits {
+            timeout: self.connection.all.timeouts.idle,
+            bytes: MAX_HEAD_BYTES,
+        };
+        let has_request = Arc::new(AtomicBool::new(false));
+        let first_request_missing = sleep(OPENING_TIMEOUT).map({
+            let has_request = has_request.clone();
+            move |()| !has_request.load(Relaxed)
+        });
         let service = service_fn(move |request: Request<Incoming>| {
+            has_request.store(true, Relaxed);
             let mut request = discard_on_drop(request);
             request.extensions_mut().insert(ConnectInfo(self.peer));
             request.extensions_mut().insert(self.authenticated.clone());
             request.extensions_mut().insert(self.connection.clone());
             let serving = self.connection.begin_request();
             let answering = self.router.clone().oneshot(request);
-            answering.map_ok(|answer| answer.map(|body| AnswerBody { body, serving }))
+            let login = self.has_login_deadline.then(|| self.authenticated.0.clone());
+            answering.map_ok(move |mut answer| {
+                // A load balancer must not keep a connection that the deadline will close under a later request.
+                if login.is_some_and(|login| !login.is_cancelled()) && !answer.status().is_informational() {
+                    answer
+                        .headers_mut()
+                        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+                }
+                answer.map(|body| AnswerBody { body, serving })
+            })
         });
-        http::serve(ExplainLargeHead::new(stream), service, HEAD_LIMITS, self.closing)
-            .await
-            .map_err(io::Error::other)
+        tokio::select! {
+            ended = http::serve(ExplainLargeHead::new(stream), service, limits, self.closing) => ended.map_err(io::Error::other),
+            true = first_request_missing => Err(io::Error::other("no request in time")),
+        }
     }
 
     async fn serve_tls(mut self, stream: CountedSocket, tls: TlsAcceptor) -> io::Result<()> {
         let mut first = [0];
-        timeout(HEAD_LIMITS.timeout, stream.stream.peek(&mut first)).await??;
+        timeout(OPENING_TIMEOUT, stream.stream.peek(&mut first)).await??;
         if first != [TLS_HANDSHAKE] {
             self.router = refusal_router(ApiError::new(
                 StatusCode::BAD_REQUEST,
@@ -193,7 +237,7 @@ impl Server {
             return self.serve(stream).await;
         }
         let accepting = tls.accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER_BYTES)));
-        let stream = timeout(HEAD_LIMITS.timeout, Box::pin(accepting)).await??;
+        let stream = timeout(OPENING_TIMEOUT, Box::pin(accepting)).await??;
         self.serve(Box::new(stream)).await
     }
 }

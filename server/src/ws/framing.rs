@@ -28,10 +28,12 @@ pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
 pub(crate) enum Received {
     Text(String),
     Binary(Vec<u8>),
+    /// A part of a long message, if the decoder has `part_bytes`. The last part comes as `Text` or `Binary`.
+    Part(Vec<u8>),
     Ping(Vec<u8>),
     /// A close frame. Contains the close code to send back.
     Close(CloseCode),
-    /// A pong, or a part of a message.
+    /// A pong, or a frame that the decoder keeps until more of its message has arrived.
     Other,
 }
 
@@ -45,6 +47,8 @@ pub(crate) enum Violation {
 /// Turns a client's bytes into messages.
 pub(super) struct Decoder {
     pub max_bytes: usize,
+    /// If set, the decoder returns a long message in parts of at least this size, instead of collecting it.
+    pub part_bytes: Option<usize>,
     buffer: Vec<u8>,
     /// The kind and the earlier parts of an unfinished message.
     message: Option<(Data, Vec<u8>)>,
@@ -54,6 +58,7 @@ impl Decoder {
     pub(super) fn new(max_bytes: usize) -> Self {
         Self {
             max_bytes,
+            part_bytes: None,
             buffer: Vec::new(),
             message: None,
         }
@@ -90,17 +95,42 @@ impl Decoder {
             as_index(cursor.position())?,
             as_index(cursor.position() + length)?,
         );
-        let Some(masked) = self.buffer.get(start..end) else {
-            return Ok(None);
+        let unmask = |masked: &[u8]| {
+            let pairs = masked.iter().zip(mask.iter().cycle());
+            pairs.map(|(byte, mask)| byte ^ mask).collect()
         };
-        let payload = (masked.iter().zip(mask.iter().cycle()))
-            .map(|(byte, mask)| byte ^ mask)
-            .collect();
-        self.buffer.drain(..end);
-        if self.buffer.is_empty() {
-            self.buffer = Vec::new();
+        if let Some(masked) = self.buffer.get(start..end) {
+            let payload = unmask(masked);
+            self.buffer.drain(..end);
+            if self.buffer.is_empty() {
+                self.buffer = Vec::new();
+            }
+            return self.interpret(&header, payload).map(Some);
         }
-        self.interpret(&header, payload).map(Some)
+        // Split where the mask begins again.
+        let arrived = (self.buffer.len() - start) / mask.len() * mask.len();
+        if matches!(header.opcode, OpCode::Control(_)) || arrived == 0 || !self.is_part(earlier + arrived) {
+            return Ok(None);
+        }
+        // Treat the frame as two fragments (RFC 6455, section 5.4), of which the first has arrived.
+        let payload = unmask(&self.buffer[start..start + arrived]);
+        let first = FrameHeader {
+            is_final: false,
+            ..header
+        };
+        let second = FrameHeader {
+            opcode: OpCode::Data(Data::Continue),
+            ..header
+        };
+        let mut rest = Vec::new();
+        (second.format(length - arrived as u64, &mut rest)).expect("writing to memory cannot fail");
+        rest.extend_from_slice(&self.buffer[start + arrived..]);
+        self.buffer = rest;
+        self.interpret(&first, payload).map(Some)
+    }
+
+    fn is_part(&self, bytes: usize) -> bool {
+        self.part_bytes.is_some_and(|least| bytes >= least)
     }
 
     fn interpret(&mut self, header: &FrameHeader, mut payload: Vec<u8>) -> Result<Received, Violation> {
@@ -130,6 +160,16 @@ impl Decoder {
             _ => return Err(Violation::Malformed),
         };
         match message {
+            (kind, mut part) if !header.is_final && self.is_part(part.len()) => {
+                // A character that the part cuts off stays for the next part.
+                let whole_bytes = match (kind == Data::Text).then(|| str::from_utf8(&part)) {
+                    Some(Err(error)) if error.error_len().is_some() => return Err(Violation::NotUtf8),
+                    Some(Err(error)) => error.valid_up_to(),
+                    _ => part.len(),
+                };
+                self.message = Some((kind, part.split_off(whole_bytes)));
+                return Ok(Received::Part(part));
+            }
             message if !header.is_final => self.message = Some(message),
             (Data::Text, text) => {
                 return String::from_utf8(text)
@@ -190,6 +230,36 @@ mod tests {
             decoded(b"\x01\x83\0\0\0\0abc\x80\x83\0\0\0\0"),
             Err(Violation::TooLarge)
         );
+    }
+
+    #[test]
+    fn a_long_message_comes_in_parts_that_split_no_character() {
+        let text = "aé€😀".repeat(30);
+        let mask = [1, 2, 3, 4];
+        let masked = text
+            .bytes()
+            .zip(mask.iter().cycle())
+            .map(|(byte, mask)| byte ^ mask);
+        let frame: Vec<u8> = [0x81, 0xfe, 1, 44]
+            .into_iter()
+            .chain(mask)
+            .chain(masked)
+            .collect();
+        for part_bytes in 1..40 {
+            let mut decoder = Decoder::new(usize::MAX / 2);
+            decoder.part_bytes = Some(part_bytes);
+            let mut received = String::new();
+            for byte in &frame {
+                decoder.buffer().push(*byte);
+                assert!(decoder.buffer().len() <= 8 + part_bytes + 4);
+                match decoder.take_frame().unwrap() {
+                    Some(Received::Part(part)) => received += str::from_utf8(&part).unwrap(),
+                    Some(Received::Text(end)) => received += &(end + "."),
+                    other => assert_eq!(other, None),
+                }
+            }
+            assert_eq!(received, format!("{text}."));
+        }
     }
 
     #[test]

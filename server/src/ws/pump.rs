@@ -115,6 +115,7 @@ impl Pump {
                         Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
                         Ok(Received::Close(code)) => return Some((code, "")),
                         Ok(Received::Other) => {}
+                        Ok(Received::Part(_)) => unreachable!("this socket asks for whole messages"),
                         Err(Violation::TooLarge) => return Some((CloseCode::Size, "the message is too large")),
                         Err(Violation::NotUtf8) => return Some((CloseCode::Invalid, "a text message must be UTF-8")),
                         Err(Violation::Malformed) => return Some((CloseCode::Protocol, "the frame violates RFC 6455")),
@@ -174,7 +175,7 @@ impl Pump {
                 biased;
                 sent = &mut sending => return sent,
                 () = self.closing.cancelled() => return None,
-                () = sleep(connection.all.send_timeout / 2) => {}
+                () = sleep(connection.all.timeouts.send / 2) => {}
             }
             if self.revoked.is_cancelled() {
                 return None;

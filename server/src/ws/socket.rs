@@ -47,9 +47,9 @@ impl Socket {
         self.decoder.max_bytes
     }
 
-    /// Raises the limit for the size of a message.
-    pub(crate) fn set_max_bytes(&mut self, bytes: usize) {
-        self.decoder.max_bytes = self.decoder.max_bytes.max(bytes);
+    /// Makes a long message arrive as [`Received::Part`]s of about `bytes` bytes.
+    pub(crate) fn set_part_bytes(&mut self, bytes: usize) {
+        self.decoder.part_bytes = Some(bytes);
     }
 
     /// Waits for the next frame. Returns `None` if the connection is lost. Cancel safe.

@@ -13,9 +13,9 @@ use crate::{
         rights::Right,
         roster::RegisteredSocket,
         store::OpenedBy,
-        token::{Claims, refuse_signed},
+        token::Claims,
         user::User,
-        warnings::warn_once,
+        warnings::{refuse_signed, warn_once},
         wire::{
             Codec,
             command::{Connect, Subscribe},
@@ -27,12 +27,7 @@ use crate::{
 
 impl Session {
     pub(super) async fn connect(&self, id: u32, asked: Connect) -> Result<(), Refusal> {
-        let verified = self
-            .state
-            .lock()
-            .verified
-            .take()
-            .ok_or(Refusal::CONNECT_OUT_OF_ORDER)?;
+        let verified = self.state.lock().verified.take().ok_or(Refusal::SECOND_CONNECT)?;
         let claims = Claims::verify(&self.port.keys, &asked.token, None, now_ms())?;
         let seat = self.port.roster.register_socket(&claims.sub)?;
         verified.cancel();
@@ -49,11 +44,7 @@ impl Session {
             opened.push(subscription);
         }
         let mut state = self.state.lock();
-        state.sdk = match asked.name.as_str() {
-            "dart" => Sdk::Dart,
-            "go" => Sdk::Go,
-            _ => Sdk::Other,
-        };
+        state.sdk = Sdk::named(&asked.name);
         let (user, ..) = self.login.get_or_init(|| (user, seat, attendance));
         let connected = Connected {
             client: user.who().client.clone(),
@@ -84,7 +75,7 @@ impl Session {
             claims => claims?,
         };
         if claims.sub != user.name() {
-            return Err(Refusal::invalid_token("`sub` names another user"));
+            return Err(refuse_signed("`sub` names another user"));
         }
         let ttl = self.apply_token(user, seat, claims).await?;
         for (subscription, subscribed) in Box::pin(self.open_claimed(user, BTreeMap::new())).await? {

@@ -20,7 +20,9 @@ const BATCH_BYTES: usize = 32 << 10;
 
 impl Session {
     /// Returns the frames that are ready, or why the socket must close. Wakes `task` when there may be more.
-    pub(crate) fn take_frames(&self, task: &Waker) -> Result<Vec<Bytes>, Refusal> {
+    ///
+    /// Takes records until they reach `room_bytes`. The caller must call again when it has more room.
+    pub(crate) fn take_frames(&self, task: &Waker, room_bytes: usize) -> Result<Vec<Bytes>, Refusal> {
         let (mut state, mut frames) = (self.state.lock(), Vec::new());
         for letter in self.mailbox.take(task)? {
             match (letter, self.user()) {
@@ -35,7 +37,7 @@ impl Session {
                 (MailboxItem::News(_) | MailboxItem::Review(_), _) => {}
             }
         }
-        let Some(user) = self.user() else {
+        let Some(user) = self.user().filter(|_| room_bytes > 0) else {
             return Ok(frames);
         };
         let mut bytes = 0;
@@ -70,7 +72,7 @@ impl Session {
                 };
                 bytes += frame.len();
                 frames.push(frame);
-                if bytes >= BATCH_BYTES {
+                if bytes >= BATCH_BYTES.min(room_bytes) {
                     // Continue after the other woken subscriptions, so that a long recovery does not starve them.
                     waker.wake_by_ref();
                     return Ok(frames);

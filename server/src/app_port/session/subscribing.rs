@@ -5,17 +5,18 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{conversation::people_of, rooms::Access};
 
-use super::{Sdk, Session, State};
+use super::{Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
-        refusal::{Refusal, UnsubscribeReason},
+        refusal::{NOT_AVAILABLE_CODE, Refusal, UnsubscribeReason},
         rights::{PERSONAL_PREFIX, Right},
         room_followers::RoomFollower,
         roster::{Listener, RegisteredSocket, WantedEvents},
         store::OpenedBy,
         token::Claims,
         user::User,
+        warnings::{refuse_signed, tell_of_refused_token},
         wire::{
             command::{SubRefresh, Subscribe},
             reply::{Answer, PushEvent, Reply, SubRefreshed, Subscribed, Unsubscribed},
@@ -31,7 +32,7 @@ const REJECT_UNRECOVERED: i64 = 2;
 /// drop its socket after 5 s.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A client that was told to subscribe again must do so within this time. Otherwise it is made to reconnect, at the
-/// latest with the next ping, because it may be [`Sdk::Dart`] under another name.
+/// latest with the next ping.
 const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
 
 pub(super) enum Source {
@@ -117,7 +118,10 @@ impl Session {
             self.open(user, asked, OpenedBy::Client),
         )
         .await;
-        let opened = opened.unwrap_or(Err(Refusal::OVERLOADED));
+        // An operator can mend what the cluster refuses, such as a right that the gateway's login lacks.
+        let opened = opened
+            .unwrap_or(Err(Refusal::OVERLOADED))
+            .map_err(|refusal| refusal.temporary_instead_of(NOT_AVAILABLE_CODE));
         let mut state = self.state.lock();
         let (mut subscription, mut subscribed) =
             opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
@@ -232,11 +236,10 @@ impl Session {
         let claims = self.verify_subscription_token(user, seat, &asked.channel, &asked.token)?;
         let mut state = self.state.lock();
         // An SDK gives a subscription up after a final error, even if it is already subscribing again.
-        let subscription = match (state.has_expired_subscription, state.find(&asked.channel)) {
-            (_, Some(found)) if !found.is_lapsed() => found,
-            (false, None) => return Err(Refusal::DENIED),
-            _ => return Err(Refusal::LATE_REFRESH),
-        };
+        let subscription = state
+            .find(&asked.channel)
+            .filter(|found| !found.is_lapsed())
+            .ok_or(Refusal::LATE_REFRESH)?;
         subscription.expires_ms = claims.expires_ms();
         user.rights
             .write()
@@ -260,12 +263,16 @@ impl Session {
         let verify = || {
             let claims = Claims::verify(&self.port.keys, token, Some(channel), now_ms())?;
             if claims.sub != user.name() {
-                return Err(Refusal::invalid_token("`sub` names another user"));
+                return Err(refuse_signed("`sub` names another user"));
             }
             if !claims.is_for_client(&user.who().client) {
-                return Err(Refusal::invalid_token("`client` names another connection"));
+                tell_of_refused_token("`client` names another connection");
+                return Err(Refusal::OUTDATED_TOKEN);
             }
-            seat.check_token_time(&self.port.store, claims.issued_s())?;
+            if !seat.is_after_removal(&self.port.store, claims.issued_s()) {
+                tell_of_refused_token("a subscription token is from before its user's removal");
+                return Err(Refusal::OUTDATED_TOKEN);
+            }
             Ok(claims)
         };
         verify().map_err(Refusal::for_subscription)
@@ -321,7 +328,6 @@ impl Session {
                 return Err(Refusal::RECONNECT);
             }
             let channel = expired.listener.channel.clone();
-            state.has_expired_subscription = true;
             self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Expired);
         }
         let next_ms = state
@@ -344,7 +350,8 @@ impl Session {
         let Some(subscription) = state.find(channel) else {
             return;
         };
-        if (subscription.opener == OpenedBy::Claim || sdk == Sdk::Dart) && ending != UnsubscribeReason::Denied
+        if (subscription.opener == OpenedBy::Claim || sdk.may_hang_at_resubscribe)
+            && ending != UnsubscribeReason::Denied
         {
             self.mailbox.close(Refusal::RECONNECT);
         } else if !subscription.is_lapsed() {

@@ -141,7 +141,7 @@ mod tests {
             let words: Vec<_> = line.split(' ').chain(["0", "0"]).collect();
             let data = json!({"channel": words[1], "offset": words[2].parse::<u64>().unwrap()});
             let command = match words[0] {
-                method @ ("send" | "read" | "typing" | "conversations" | "unknown") => {
+                method @ ("send" | "read" | "typing" | "conversations" | "participants" | "unknown") => {
                     json!({"rpc": {"method": method, "data": data}})
                 }
                 name => json!({name: data}),
@@ -169,7 +169,9 @@ mod tests {
         for (script, expected) in [
             ("subscribe a, subscribe b, history a, history c", [1, 1, 2, 1]),
             ("send a, publish b, history b, presence a", [1, 2, 3, 1]),
-            ("history a, conversations, send a, conversations", [1, 1, 1, 2]),
+            ("history a, conversations, send a, conversations", [1, 1, 2, 3]),
+            ("conversations, read a 1, unsubscribe b, history c", [1, 2, 2, 1]),
+            ("participants a, read a 1, read b 1, send c", [1, 2, 1, 1]),
             ("read a 1, read a 3, read a 2, read b 1", [1, 1, 2, 1]),
             ("subscribe #ada, send a, read b, history c", [1, 2, 2, 1]),
             ("send a, unsubscribe a, subscribe b, ping", [1, 2, 1, 1]),

@@ -71,7 +71,7 @@ impl Scope {
             Request::History(asked) => Self::new(Kind::History, &asked.channel),
             Request::Rpc(call) if call.method == "conversations" => Self::new(Kind::List, ""),
             Request::Rpc(call) => Self::of_call(call).unwrap_or_else(|| Self::new(Kind::Exclusive, "")),
-            Request::Ping => Self::new(Kind::Ping, ""),
+            Request::Ping | Request::Send => Self::new(Kind::Ping, ""),
         }
     }
 
@@ -90,13 +90,15 @@ impl Scope {
     }
 
     pub(super) fn waits_for(self, earlier: Self) -> bool {
-        use Kind::{Exclusive, History, List, Mark, Send, Subscribe, Typing, Unsubscribe};
+        use Kind::{Exclusive, History, List, Mark, Presence, Send, Subscribe, Typing, Unsubscribe};
         let is_same_channel = self.channel_hash == earlier.channel_hash;
         match (self.kind, earlier.kind) {
             (Exclusive, _)
             | (_, Exclusive)
             | (Send, Send)
-            | (List, Subscribe | Unsubscribe | Send | Mark(_)) => true,
+            | (List, Subscribe | Unsubscribe | Send | Mark(_))
+            // An earlier list must show the marker that a send or a read moves, and the rows of a subscription's token.
+            | (Unsubscribe | Send | Mark(_), List) => true,
             (Subscribe, Unsubscribe) if self.needs_room => true,
             // The personal channel must report these changes.
             (Send | Mark(_), Subscribe) if earlier.is_personal => true,
@@ -107,6 +109,7 @@ impl Scope {
             | (_, Subscribe | Unsubscribe)
             | (History | Mark(_) | Typing, Send)
             | (Send | Typing, Typing)
+            | (Send | Mark(_), Presence)
             | (Send, Mark(_)) => is_same_channel,
             _ => false,
         }

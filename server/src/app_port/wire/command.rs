@@ -51,11 +51,12 @@ pub(crate) enum Request {
     Refresh(Refresh),
     SubRefresh(SubRefresh),
     Ping,
+    /// A message to the server, for which Wiber has no use. Only the SDK for Java gives it an id and awaits an answer.
+    Send,
 }
 
 impl Command {
-    /// Returns the command's request, if it needs an answer. The protocol's `send` is ignored: it needs no answer, and
-    /// the gateway has no use for it.
+    /// Returns the command's request, or `None` for a pong.
     pub(crate) fn into_request(self) -> Option<Request> {
         (self.connect.map(Request::Connect))
             .or(self.subscribe.map(Request::Subscribe))
@@ -68,6 +69,7 @@ impl Command {
             .or(self.refresh.map(Request::Refresh))
             .or(self.sub_refresh.map(Request::SubRefresh))
             .or(self.ping.map(|_| Request::Ping))
+            .or(self.send.map(|_| Request::Send))
     }
 }
 

@@ -40,6 +40,51 @@ fn the_log_names_each_ignored_claim_of_the_table_once() {
 }
 
 #[test]
+fn the_log_names_each_cause_for_refusing_a_correctly_signed_token_once() {
+    let rig = Rig::new(&[]);
+    let connects = [
+        (
+            json!({"aud": "authenticated"}),
+            "the gateway needs --app-audience",
+        ),
+        (json!({"aud": 7}), "`aud` is malformed"),
+        (json!({"exp": 1}), "it has expired"),
+    ];
+    let subscribes = [
+        (
+            token("bob", &json!({"channel": "room"})),
+            "`sub` names another user",
+        ),
+        (
+            token("ada", &json!({"channel": "room", "client": "old"})),
+            "`client` names another connection",
+        ),
+    ];
+    for _ in 0..3 {
+        for (claims, _) in &connects {
+            rig.unauthenticated_socket()
+                .connect(&token("ada", claims))
+                .unwrap_err();
+        }
+        for (token, _) in &subscribes {
+            let mut ada = rig.user("ada", &json!({}));
+            ada.ask("subscribe", &json!({"channel": "room", "token": token}))
+                .unwrap_err();
+        }
+    }
+    // The log keeps its order, so this line follows all repetitions.
+    rig.user("ada", &json!({"jti": "last"}));
+    rig.logged("`jti`");
+    for cause in connects
+        .map(|(_, cause)| cause)
+        .into_iter()
+        .chain(subscribes.map(|(_, cause)| cause))
+    {
+        assert_eq!(rig.logged(cause), 1, "{cause}");
+    }
+}
+
+#[test]
 fn expire_at_ends_a_socket_or_subscription_instead_of_exp() {
     let rig = Rig::new(&[]);
     // Retry, because on a slow machine the tokens can expire before they are used.
@@ -113,9 +158,9 @@ fn a_token_connects_with_more_channels_than_a_burst_of_reads() {
 }
 
 #[test]
-fn the_sdks_for_go_and_dart_reconnect_where_they_would_hang() {
+fn the_sdks_for_go_and_dart_reconnect_where_they_would_hang_under_any_name() {
     let rig = Rig::new(&[]);
-    let [mut go, mut dart] = ["go", "dart"].map(|name| {
+    let [go, dart, refreshing, subscribing] = ["go", "dart", "shop", "shop"].map(|name| {
         let mut user = rig.unauthenticated_socket();
         user.ask(
             "connect",
@@ -125,13 +170,17 @@ fn the_sdks_for_go_and_dart_reconnect_where_they_would_hang() {
         user
     });
     let early = token("ada", &json!({"nbf": now_s() + 600}));
-    assert_eq!(go.ask("refresh", &json!({"token": early})), Err(3004));
-    wait_for("a subscription with a short token", TIMEOUT, || {
-        let short = token("ada", &json!({"channel": "paid", "exp": now_s() + 2}));
-        dart.ask("subscribe", &json!({"channel": "paid", "token": short}))
-            .ok()
-    });
-    assert_eq!(dart.socket.close_code(), 3010);
+    for mut user in [go, refreshing] {
+        assert_eq!(user.ask("refresh", &json!({"token": early})), Err(3004));
+    }
+    for mut user in [dart, subscribing] {
+        wait_for("a subscription with a short token", TIMEOUT, || {
+            let short = token("ada", &json!({"channel": "paid", "exp": now_s() + 2}));
+            user.ask("subscribe", &json!({"channel": "paid", "token": short}))
+                .ok()
+        });
+        assert_eq!(user.socket.close_code(), 3010);
+    }
 }
 
 #[test]

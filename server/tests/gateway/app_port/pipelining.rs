@@ -23,12 +23,39 @@ fn subscriptions_begin_together_and_other_commands_pass_them() {
     send_signal(Signal::CONT, node);
     assert_eq!((&first["id"], begun), (&json!(1), 100));
     for _ in &commands {
-        let answer = ada.socket.json();
+        let answer = ada.socket.json_where(|frame| *frame != json!({}));
         assert!(answer["subscribe"].is_object(), "{answer}");
     }
     for channel in ["dm:ada:u101", "dm:ada:u2", "dm:ada:u101"] {
         rig.publish(channel, "hi");
         assert_eq!(ada.next_push()["channel"], channel);
+    }
+}
+
+#[test]
+fn a_list_does_not_show_the_marker_of_a_later_read_or_send() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({}));
+    let call =
+        |id: u64, method, data: Value| json!({"id": id, "rpc": {"method": method, "data": data}}).to_string();
+    for round in 0..10 {
+        rig.publish(CONVERSATION_TOPIC, "bob: hi");
+        let mut commands = vec![call(3, "history", json!({"channel": CONVERSATION_TOPIC})); 10];
+        commands.push(call(1, "conversations", json!({})));
+        commands.push(if round % 2 == 0 {
+            call(2, "read", json!({"channel": CONVERSATION_TOPIC, "offset": 1_000}))
+        } else {
+            call(
+                2,
+                "send",
+                json!({"channel": CONVERSATION_TOPIC, "id": format!("m{round}"), "data": "hi"}),
+            )
+        });
+        ada.socket.send(&commands.join("\n"));
+        let replies = std::iter::repeat_with(|| ada.receive().unwrap());
+        let answers = replies.filter(|reply| reply["id"] == 1 || reply["id"] == 2);
+        let [list, _] = answers.take(2).collect::<Vec<_>>().try_into().unwrap();
+        assert_eq!(list["rpc"]["data"]["unread_total"], 1, "{list}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     fs,
+    io::Write as _,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -167,7 +168,7 @@ pub(super) struct User {
 }
 
 impl User {
-    fn receive(&mut self) -> Outcome {
+    pub(super) fn receive(&mut self) -> Outcome {
         match self.socket.frame() {
             Frame::Close(code) => Err(code.into()),
             Frame::Ping => panic!("the protocol has pings of its own"),
@@ -200,6 +201,12 @@ impl User {
     pub(super) fn ask(&mut self, command: &str, request: &Value) -> Outcome {
         self.socket.send(&json!({"id": 1, command: request}).to_string());
         self.answer(command)
+    }
+
+    /// Sends a text frame of any length.
+    pub(super) fn send_long(&mut self, text: &str) {
+        self.socket.send_frame_header(text.len() as u64);
+        self.socket.stream.write_all(text.as_bytes()).unwrap();
     }
 
     pub(super) fn connect(&mut self, token: &str) -> Outcome {

@@ -211,6 +211,10 @@ fn bad_token(kind: &str, is_for_channel: bool) -> String {
         "from before a removal" => changes["iat"] = (now_s() - 3_600).into(),
         "unsigned" => return jwt("none", &claims("ada", &changes), |_| []),
         "signed with another key" => return signed_with("another", &claims("ada", &changes)),
+        "signed with another key, and expired" => {
+            changes["exp"] = (now_s() - 1).into();
+            return signed_with("another", &claims("ada", &changes));
+        }
         "without exp" => changes["exp"] = Value::Null,
         "of another user" => changes["sub"] = "bob".into(),
         other => assert_eq!(other, "of the other kind"),
@@ -251,7 +255,12 @@ fn a_bad_token_gets_the_code_of_the_table_and_allows_no_request() {
                 row[0]
             );
         }
-        let Ok(code) = row[1].parse() else { continue };
+        let code = match row[1].parse() {
+            // The socket stays open, and the commands behind its `connect` get a temporary error.
+            Ok(109) => 100,
+            Ok(close_code) => close_code,
+            Err(_) => continue,
+        };
         let connect = json!({"id": 2, "connect": {"token": bad_token(&row[0], false)}});
         for request in &requests {
             for column in &columns[2..] {

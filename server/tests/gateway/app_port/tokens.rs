@@ -152,7 +152,7 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
     }
     assert_eq!(
         rig.unauthenticated_socket().subscribe(CONVERSATION_TOPIC),
-        Err(3501)
+        Err(100)
     );
     let (_, mut binary) = upgrade(
         rig.port,
@@ -167,9 +167,9 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
         .write_all(&[0x82, 0x82, 0, 0, 0, 0, b'{', b'}'])
         .unwrap();
     assert_eq!(binary.close_code(), 3501);
-    let mut large = rig.unauthenticated_socket().socket;
-    large.send_frame_header(100_000);
-    assert_eq!(large.close_code(), 1009);
+    let mut large = rig.unauthenticated_socket();
+    large.send_long(&json!({"id": 1, "connect": {"token": "x".repeat(910_000)}}).to_string());
+    assert_eq!(large.socket.close_code(), 1009);
     assert_eq!(rig.refusals("bad_request"), 8);
     for (frame, code) in [
         (&b"\x81\x01x"[..], 1002),

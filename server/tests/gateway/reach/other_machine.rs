@@ -134,6 +134,11 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
         assert_eq!((status(&[]), status(&["host: localhost"])), (401, 401), "{path}");
     }
 
+    // A load balancer keeps only the connections that the gateway keeps, too.
+    let is_closing =
+        |headers: &[&str]| output_of(&mut client.curl("/api/cluster", headers)).contains("connection: close");
+    assert_eq!([is_closing(&[]), is_closing(&[&bearer])], [true, false]);
+
     // A client without a token opens more connections than the gateway's limit allows.
     let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
     let mut stranger = Process::spawn(
