@@ -154,7 +154,13 @@ fn a_node_without_channels_gets_a_connection_for_each_client() {
     std::fs::write(home.node_folder("n1").join("subscribed"), "OK subscribed all 1\n").unwrap();
     home.post("/cluster/start", "");
     let _sockets: Vec<_> = (0..20).map(|_| socket(&home, "all")).collect();
-    assert_eq!(gateway_metric(&home, "waiting_used"), 20 + 12);
+    // Each socket takes a place. So does each connection to the node after the first eight. The sockets have 20 of
+    // them, and the witness has one as soon as it has found the node.
+    let expected = 20 + (20 + 1 - 8);
+    let used = wait_for("the witness is connected", TIMEOUT, || {
+        Some(gateway_metric(&home, "waiting_used")).filter(|used| *used >= expected)
+    });
+    assert_eq!(used, expected);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
 };
-use wiber_protocol::line::{Command, Reply};
+use wiber_protocol::line::{Command, CommandError, LineError, Reply};
 
 use super::Node;
 
@@ -18,11 +18,6 @@ impl Node {
             if line == "CHANNELS\n" {
                 return stream.write_all(b"ERR unknown\n").await;
             }
-            if line.starts_with("CONNECTION ") {
-                stream.write_all(b"ERR unknown\n").await?;
-                line.clear();
-                continue;
-            }
             // Refuse `--deletions`, like a node before 0.4.0. The gateway must then subscribe again without this
             // option.
             if line.contains(" --deletions") {
@@ -32,7 +27,16 @@ impl Node {
                 line.clear();
                 continue;
             }
-            let command = Command::parse(line.trim_end().as_bytes()).unwrap();
+            let command = match Command::parse(line.trim_end().as_bytes()) {
+                Ok(command) => command,
+                // Refuse the newer verbs, such as `CONNECTION` and `POSITION`, like a node of an earlier release.
+                Err(CommandError::Line(LineError::Unknown)) => {
+                    stream.write_all(b"ERR unknown\n").await?;
+                    line.clear();
+                    continue;
+                }
+                Err(error) => panic!("the gateway has sent the invalid line {line:?}: {error:?}"),
+            };
             if let Command::Publish(publish) = &command {
                 // Read one extra byte for the newline after the body.
                 let mut body = vec![0; usize::try_from(publish.body_bytes).unwrap() + 1];
