@@ -12,7 +12,7 @@ more_targets="--bins --test sim --test time --test suite"
 # A Rust test moves from `main` to `more` if its name contains any of these strings.
 more_rust="money:: security:: monitoring:: ten_thousand_ behind_200_000 full_disk random:: random_logs_ liveness:: restores::
   index::tests:: $(printf 'cluster::%s:: ' jetstream rates damage new_cluster pressure restored machines retention)
-  $(printf 'released::format_%s:: ' 1 2 3 4 5) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
+  $(printf 'released::format_%s:: ' 1 2 3 4 5 6) tests::released:: old_groups:: table::list:: backlog::window:: raft::suite::
   consumers::tests::lanes:: consumers::tests::fates:: read::selection:: read::matching:: committed::tests:: generated_expressions
   $(printf 'cluster::%s:: ' hung_disk configuration log_format) $(printf 'line::%s:: ' groups::leaders libraries schedules)
   app_port::recovery:: app_port::staleness:: slow_readers:: worker_loop:: lost_nodes::"
@@ -24,12 +24,14 @@ slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_
 # These tests of node/lab/sim are left out of every part of the test suite except `simulation`.
 slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
 # The files in node/sdk/tests that belong to `main` and to `slow-libraries`. `more` has the others.
-main_python="test_people.py test_app_port.py test_python.py test_tasks.py"
+main_python="test_people.py test_app_port.py test_python.py test_tasks.py test_panics.py"
 slow_python="test_manual.py test_django.py"
 # A cargo option that makes the Raft engine validate its whole state at every access. `./dev run` does not use it,
 # because the node would lose a sixth of its speed.
 validated="--config profile.dev.package.validit.debug-assertions=true"
 has_packages=""
+# Runs a script of tests that has no test framework, and fails it if one of its programs has panicked.
+watch_panics=$root/.cargo/watch-panics
 
 run_tests() {
   local part parts=${*:-main}
@@ -145,7 +147,8 @@ test_machines() {
   if [ "${CI:-}" = true ] || { unshare --net --mount true 2>/dev/null && has ip; }; then
     need_packages
     need_nats_server
-    step machines "Operating machines in network namespaces" "$nats_tools/python" -B end2end/machines target/package/container/root
+    step machines "Operating machines in network namespaces" \
+      "$watch_panics" "$nats_tools/python" -B end2end/machines target/package/container/root
   else
     say "Skipping the tests with several machines: they need Linux, root and ip"
   fi
@@ -240,7 +243,8 @@ count_passes() {
 # typescript_tests [VARIABLES]
 # shellcheck disable=SC2120 # `step` passes them.
 typescript_tests() {
-  build_typescript && env PATH="$binaries:$root/node/sdk/node_modules/.bin:$PATH" "$@" node --test node/sdk/build/*.test.mjs
+  build_typescript && env PATH="$binaries:$root/node/sdk/node_modules/.bin:$PATH" "$@" \
+    node --import ./node/sdk/build/panics.mjs --test node/sdk/build/*.test.mjs
 }
 
 # python_tests FILES [OPTIONS]
@@ -257,14 +261,14 @@ browser_tests() {
   WIBER_PYTHON_TOOLS=$nats_tools playwright_project browser "$@"
 }
 
-compare_with_nats() { PYTHONPATH=node/sdk/tests python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
+compare_with_nats() { PYTHONPATH=node/sdk/tests "$watch_panics" python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
 
 # Without micromamba there is no S3 server, and all backups go to folders.
 backups_and_moves() {
   local home=$tools/minio-$minio_version minio=""
   if has micromamba; then need_conda minio "$home" "minio-server=$minio_version"; fi
   [ ! -x "$home/bin/minio" ] || minio=$home/bin/minio
-  PYTHONPATH=node/sdk/tests "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
+  PYTHONPATH=node/sdk/tests "$watch_panics" "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
 }
 
 # test_installed WAY PROGRAM [ARGS]: installs Wiber by the method WAY, which needs PROGRAM, and tests the installation.

@@ -28,6 +28,7 @@ use wiber_net::{
 };
 use wiber_protocol::{
     config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec},
+    lock::StartedBy,
     upkeep::{NEWEST_LOG_FORMAT, PIN_VARIABLE, parse_pin},
 };
 use wiber_storage::{LogOptions, Stamp};
@@ -47,6 +48,7 @@ const UNDONE_REMOVALS_WARNING: &str = "if log entries are lost, their removals o
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &'static str) -> ExitCode {
+    wiber_panics::record("wiber-node");
     let args = match cli::parse(commit) {
         Ok(args) => args,
         Err(code) => return code,
@@ -110,6 +112,10 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
             if error.is::<NotOpened>() {
                 Err(error)
             } else {
+                // A gateway looks for the cause of an exit on stderr.
+                if args.started_by == StartedBy::Gateway {
+                    cli::print_to_stderr(format!("{error:#}"));
+                }
                 Ok(ExitCode::FAILURE)
             }
         }

@@ -22,6 +22,7 @@ const STARTUP_ERROR: u8 = 2;
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &'static str, page: &'static [crate::http::EmbeddedFile]) -> anyhow::Result<ExitCode> {
+    wiber_panics::record("wiber-gateway");
     crate::http::embed(page);
     let command = GatewayOptions::command().version(wiber_protocol::version_line(commit));
     // `./dev package` uses this hidden option to generate the man pages.

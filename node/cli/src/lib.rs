@@ -64,6 +64,7 @@ use clap::CommandFactory as _;
 
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &str) -> ExitCode {
+    wiber_panics::record("wiber");
     let args = match cli::parse(commit) {
         Ok(args) => args,
         Err(code) => return code,

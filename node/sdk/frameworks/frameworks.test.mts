@@ -18,6 +18,7 @@ import * as valibot from "valibot";
 import { Queue, Worker } from "wiber";
 import { adapter, Relay } from "wiber/outbox";
 import { capture, temporaryCluster } from "wiber/testing";
+import "../tests/panics.mjs";
 import { logged, Program, SDK, stopInJob, until } from "../tests/support.mjs";
 
 const WORKER = `${SDK}/build/apps/worker.mjs`;

@@ -10,7 +10,7 @@ from nodes import BINARIES, PATIENCE, SDK, Nodes, wait_for
 sys.path.insert(0, str(SDK / "python"))
 os.environ["PYTHONPATH"] = str(SDK / "python")
 os.environ["PATH"] = f"{BINARIES}:{os.environ['PATH']}"
-pytest_plugins = ["wiber.fixtures"]
+pytest_plugins = ["panics", "wiber.fixtures"]
 
 
 class Program:

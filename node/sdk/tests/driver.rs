@@ -115,6 +115,7 @@ async fn replace(client: &Client, name: &str) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    wiber_panics::record("scenario-driver");
     let client = Client::connect(&std::env::var("WIBER_ADDR")?).await?;
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words[0].as_str() {

@@ -63,6 +63,7 @@ async fn produce(client: Client, me: String, queues: Vec<String>) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    wiber_panics::record("pairing");
     let mut queues: Vec<_> = std::env::args().skip(1).collect();
     let (me, client) = (
         queues.remove(0),

@@ -128,6 +128,7 @@ def test_the_examples_run(page: str, tmp_path: Path) -> None:
         "PIP_NO_INDEX": "1",
         "npm_config_offline": "true",
         "NO_COLOR": "1",
+        "WIBER_PANIC_FILE": os.environ["WIBER_PANIC_FILE"],
     }
     subprocess.run([*ISOLATED, sys.executable, "-B", __file__, page], cwd=tmp_path / "new", env=variables, check=True)
 

@@ -192,7 +192,7 @@ pub(crate) fn start_error(reason: impl Display) -> ExitCode {
     ExitCode::from(START_FAILED_EXIT_CODE)
 }
 
-/// Prints one line to stderr. Used before logging is set up.
+/// Prints one line to stderr, which needs no logging to be set up.
 pub(super) fn print_to_stderr(text: impl Display) {
     let line = format!("wiber-node: {}\n", one_line(&text.to_string()));
     // Ignore an error: if stderr is closed, there is no other place to print the line.

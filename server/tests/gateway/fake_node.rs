@@ -17,6 +17,8 @@
 //! | `asked` | the node writes the last request to change the members into this file |
 //! | `say` | contains server-sent events, which are added to the event stream |
 //! | `faults` | clock faults are allowed, as with the option `--allow-faults` |
+//!
+//! SIGUSR1 makes a task panic, which the node survives. SIGUSR2 ends the node with a panic.
 
 mod line;
 
@@ -50,6 +52,7 @@ fn fake_node() {
     let Ok(arguments) = std::env::var(ARGUMENTS_VARIABLE) else {
         return;
     };
+    wiber_panics::record("fake node");
     let words: Vec<&str> = arguments.split(' ').collect();
     let option = |name: &str| {
         let place = words.iter().position(|word| *word == name).unwrap();
@@ -141,6 +144,8 @@ impl Node {
 
     async fn run(self) {
         let mut terminate = signal(SignalKind::terminate()).unwrap();
+        let mut break_task = signal(SignalKind::user_defined1()).unwrap();
+        let mut break_node = signal(SignalKind::user_defined2()).unwrap();
         let Ok(lines) = TcpListener::bind((self.spec.host.as_str(), self.spec.port)).await else {
             refuse("the port is in use")
         };
@@ -152,7 +157,7 @@ impl Node {
             tokio::spawn(async move {
                 loop {
                     let (stream, _) = admin.accept().await.unwrap();
-                    tokio::spawn(node.clone().events(stream));
+                    tokio::spawn(node.clone().serve_admin(stream));
                 }
             });
         }
@@ -164,33 +169,35 @@ impl Node {
             }
         });
         loop {
-            terminate.recv().await;
-            if !self.has_control_file("deaf") {
-                return;
+            tokio::select! {
+                _ = break_task.recv() => drop(tokio::spawn(async { panic!("a task broke") })),
+                _ = break_node.recv() => panic!("the node broke\nin two lines"),
+                _ = terminate.recv() => if !self.has_control_file("deaf") {
+                    return;
+                },
             }
         }
     }
 
-    async fn events(self, mut stream: TcpStream) {
+    /// Answers a connection to the admin port. A gateway that is killed ends its connections at any point.
+    async fn serve_admin(self, mut stream: TcpStream) -> std::io::Result<()> {
         let mut head = [0; 1024];
-        let length = stream.read(&mut head).await.unwrap_or(0);
+        head[0] = stream.read_u8().await?;
+        let length = 1 + stream.read(&mut head[1..]).await?;
         if head.starts_with(b"POST ") {
             let mut request = head[..length].to_vec();
             while !request.ends_with(b"}") {
-                assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
+                request.push(stream.read_u8().await?);
             }
             let answer = if head.starts_with(b"POST /faults/clock HTTP/1.1\r\n") {
                 self.inject_fault(&request)
             } else {
                 self.change_members(&request)
             };
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            return;
+            return stream.write_all(answer.as_bytes()).await;
         }
-        // A client can disconnect without a request. Do not panic: the gateway would report that as the cause of an exit.
-        if !head[..length].starts_with(b"GET /events HTTP/1.1\r\n") {
-            return;
-        }
+        let request = String::from_utf8_lossy(&head[..length]);
+        assert!(request.starts_with("GET /events HTTP/1.1\r\n"), "{request}");
         let mut out = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n".to_owned();
         let mut said = 0;
         loop {
@@ -199,9 +206,7 @@ impl Node {
             let say = std::fs::read_to_string(self.folder.join("say")).unwrap_or_default();
             out.push_str(&say[said..]);
             said = say.len();
-            if stream.write_all(out.as_bytes()).await.is_err() {
-                return;
-            }
+            stream.write_all(out.as_bytes()).await?;
             out.clear();
             sleep(Duration::from_millis(50)).await;
         }

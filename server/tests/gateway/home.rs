@@ -4,7 +4,8 @@
 use std::{
     collections::BTreeSet,
     fs,
-    io::{BufRead as _, BufReader, Read as _},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{ChildStdout, Command, ExitStatus, Stdio},
 };
@@ -77,6 +78,20 @@ impl TestGateway {
         }
     }
 
+    /// Starts a gateway with one real node, and makes that node panic with the message "a deliberate bug".
+    pub(crate) fn with_panicked_node() -> Self {
+        let mut home = Self::without_gateway(1);
+        home.use_real_nodes();
+        let mut command = home.command();
+        command.env("WIBER_MUTANT_PANIC_TOPIC", "poison");
+        home.launch(command);
+        home.start_cluster();
+        let mut publisher = TcpStream::connect(home.cluster.address(0)).unwrap();
+        publisher.write_all(b"PUB poison x\n").unwrap();
+        home.wait_for_state("n1", "exited");
+        home
+    }
+
     /// Uses real nodes instead of fake ones.
     pub(crate) fn use_real_nodes(&self) {
         // Cargo puts the node's executable into the same directory as the gateway's.
@@ -111,6 +126,11 @@ impl TestGateway {
 
     pub(crate) fn node_folder(&self, id: &str) -> PathBuf {
         self.cluster.data_root().join(id)
+    }
+
+    /// Returns the standard error of a node that a gateway has started.
+    pub(crate) fn node_stderr(&self, id: &str) -> String {
+        fs::read_to_string(self.node_folder(id).join("logs/start.err")).unwrap()
     }
 
     /// Creates the control file `what` in the folder of the fake node `id`. The file makes the node misbehave (see

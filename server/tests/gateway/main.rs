@@ -30,6 +30,7 @@ mod live;
 mod members;
 mod monitoring;
 mod openapi;
+mod panics;
 mod processes;
 mod queue_jobs;
 mod queue_workers;

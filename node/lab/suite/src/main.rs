@@ -92,6 +92,7 @@ enum SoakCommand {
 }
 
 fn main() -> ExitCode {
+    wiber_panics::record("wiber-bench-suite");
     let options = &SuiteOptions::parse();
     let home = match BenchEnvironment::prepare(&options.dir, options.node_binary.as_deref()) {
         Ok(home) => Arc::new(home),

@@ -97,6 +97,7 @@ fn after_a_failure_the_writer_thread_ends_and_commands_are_refused() {
 
 #[test]
 fn a_callback_that_panics_ends_the_log_instead_of_blocking_it() {
+    println!("expected panic: intended by this test");
     let disk = MemoryDisk::new();
     let (log, _) = Log::open(
         Path::new(crate::support::DIR),

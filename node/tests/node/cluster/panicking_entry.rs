@@ -25,6 +25,7 @@ fn run_to_end(cluster: &mut Cluster, at: usize, options: &[&str], code: i32) -> 
 
 #[test]
 fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
+    println!("expected panic: a deliberate bug");
     let mut cluster = Cluster::with_long_timeouts();
     for at in 0..3 {
         cluster.set_variable(at, "WIBER_MUTANT_PANIC_TOPIC", "poison");
