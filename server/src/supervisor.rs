@@ -288,7 +288,8 @@ impl Supervisor {
         let Ok(process) = Process::adopt(pid) else {
             return false;
         };
-        if self.assign_process(index, process, by_gateway) {
+        let old_stderr_bytes = self.inner.launcher.stderr_bytes(&self.slot(index).id);
+        if self.assign_process(index, process, by_gateway, old_stderr_bytes) {
             self.inner
                 .cluster
                 .record_action(index, &GatewayAction::Found { pid, by_gateway });
@@ -316,7 +317,13 @@ impl Supervisor {
 
     /// Assigns a process to the node and starts a task that waits for the end of the process. Returns false if the node
     /// already has a process.
-    fn assign_process(&self, index: usize, process: Process, by_gateway: bool) -> bool {
+    fn assign_process(
+        &self,
+        index: usize,
+        process: Process,
+        by_gateway: bool,
+        old_stderr_bytes: u64,
+    ) -> bool {
         let slot = self.slot(index);
         let pid = process.pid;
         {
@@ -329,6 +336,7 @@ impl Supervisor {
                 by_gateway,
                 requested: StopRequest::None,
                 is_frozen: false,
+                old_stderr_bytes,
             };
         }
         slot.restarts.lock().is_planned = false;
@@ -345,12 +353,15 @@ impl Supervisor {
         let slot = self.slot(index);
         let ended = std::mem::take(&mut *slot.current.lock());
         let expected = ended.requested != StopRequest::None;
-        let last_error = if ended.by_gateway {
-            self.inner.launcher.last_error(&slot.id)
+        let cause = if ended.by_gateway {
+            self.inner
+                .launcher
+                .exit_cause(&slot.id, exit, ended.old_stderr_bytes)
         } else {
             None
         };
-        let how = ended.requested.describe(exit, last_error.as_deref());
+        let how = ended.requested.describe(exit, cause.as_deref());
+        *slot.exit_cause.lock() = cause;
         let never_ran = matches!(*slot.state.borrow(), ProcessState::Starting { .. });
         let action = if never_ran && !expected {
             GatewayAction::StartFailed { why: how.clone() }

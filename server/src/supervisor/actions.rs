@@ -239,7 +239,7 @@ impl Supervisor {
             self.inner.cluster.record_action(index, &action);
         })?;
         let pid = process.pid;
-        if self.assign_process(index, process, true) {
+        if self.assign_process(index, process, true, 0) {
             self.inner
                 .cluster
                 .record_action(index, &GatewayAction::Started { pid });
@@ -254,8 +254,8 @@ impl Supervisor {
         match settled {
             Ok(Ok(state)) => match &*state {
                 ProcessState::Exited { how, .. } => {
-                    let last_line = launcher.last_error(&slot.id);
-                    Err(LaunchError::Exited(last_line.unwrap_or_else(|| how.clone())))
+                    let cause = slot.exit_cause.lock().clone();
+                    Err(LaunchError::Exited(cause.unwrap_or_else(|| how.clone())))
                 }
                 _ => Ok(StartOutcome::Started),
             },

@@ -22,11 +22,13 @@ use tokio::process::{Child, Command};
 use wiber_protocol::config::NodeSpec;
 use wiber_telemetry::log::LogFormat;
 
+use super::process::Exit;
+
 /// Timeout for a started node to answer on its admin port.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many bytes at the end of `start.err` are read to find its last line.
-const MAX_ERROR_BYTES: u64 = 4096;
+/// How many bytes at the end of `start.err` are searched for the cause of an exit. A panic and its backtrace must fit.
+const MAX_ERROR_BYTES: u64 = 256 * 1024;
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +49,7 @@ pub(super) enum LaunchError {
     Spawn(PathBuf, io::Error),
     #[error("cannot watch the process: {0}")]
     Watch(io::Error),
-    /// The node's process has ended. The text is its last line on standard error, or else its exit status.
+    /// The node's process has ended. The text is the cause from its standard error, or else its exit status.
     #[error("{0}")]
     Exited(String),
     #[error("process {pid} is running, but its admin port {port} did not answer within {} s", START_TIMEOUT.as_secs())]
@@ -113,20 +115,23 @@ impl Launcher {
             .map_err(|error| LaunchError::Spawn(self.binary.clone(), error))
     }
 
-    /// Returns the last line that the node wrote to standard error since its last start.
-    pub(super) fn last_error(&self, id: &str) -> Option<String> {
+    /// Returns the length of a node's standard error, which is 0 if the file is missing.
+    pub(super) fn stderr_bytes(&self, id: &str) -> u64 {
+        self.error_file(id).metadata().map_or(0, |file| file.len())
+    }
+
+    /// Returns the cause of an exit, if the node's standard error has one after the first `skipped_bytes`.
+    pub(super) fn exit_cause(&self, id: &str, exit: Exit, skipped_bytes: u64) -> Option<String> {
         let mut file = File::open(self.error_file(id)).ok()?;
-        let length = file.metadata().ok()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(MAX_ERROR_BYTES)))
-            .ok()?;
+        let start = self.stderr_bytes(id).saturating_sub(MAX_ERROR_BYTES);
+        file.seek(SeekFrom::Start(start.max(skipped_bytes))).ok()?;
         let mut bytes = Vec::new();
         file.take(MAX_ERROR_BYTES).read_to_end(&mut bytes).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        text.lines()
-            .rev()
-            .map(str::trim)
-            .find(|line| !line.is_empty())
-            .map(str::to_owned)
+        let status = match exit {
+            Exit::Status(status) => Some(status),
+            Exit::Unknown => None,
+        };
+        wiber_panics::exit_cause(status, &String::from_utf8_lossy(&bytes))
     }
 
     fn error_file(&self, id: &str) -> PathBuf {

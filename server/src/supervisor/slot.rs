@@ -34,19 +34,20 @@ pub(super) enum StopRequest {
 }
 
 impl StopRequest {
-    /// Describes how the process ended, for the cluster view and the cluster events. `last_error` is the last line that
-    /// the process wrote to standard error.
-    pub(super) fn describe(self, exit: Exit, last_error: Option<&str>) -> String {
+    /// Describes how the process ended, for the cluster view and the cluster events. `cause` comes from the standard error
+    /// of the process.
+    pub(super) fn describe(self, exit: Exit, cause: Option<&str>) -> String {
+        let explained = match cause {
+            Some(cause) => format!("{exit}: {cause}"),
+            None => exit.to_string(),
+        };
         match (self, exit) {
             (Self::Kill, _) => "killed (SIGKILL, through the gateway)".to_owned(),
             (Self::KillAfterStop, _) => "killed (SIGKILL) because it did not stop in time".to_owned(),
             (Self::Stop, Exit::Unknown) => "stopped through the gateway".to_owned(),
-            (Self::Stop, exit) => format!("stopped through the gateway ({exit})"),
+            (Self::Stop, _) => format!("stopped through the gateway ({explained})"),
             (Self::Shutdown, _) => "stopped because the gateway shut down".to_owned(),
-            (Self::None, exit) => match last_error {
-                Some(line) => format!("{exit}: {line}"),
-                None => exit.to_string(),
-            },
+            (Self::None, _) => explained,
         }
     }
 }
@@ -61,6 +62,9 @@ pub(super) struct CurrentProcess {
     pub(super) requested: StopRequest,
     /// Whether SIGSTOP has suspended the process.
     pub(super) is_frozen: bool,
+    /// The length of the node's standard error when the gateway adopted the process, or 0 for its own child. These
+    /// bytes do not explain the exit, and may even be from an earlier process.
+    pub(super) old_stderr_bytes: u64,
 }
 
 /// The state of a node's automatic restarts.
@@ -85,6 +89,8 @@ pub(super) struct NodeSlot {
     /// Each action on the node holds this lock, so that only one action runs at a time.
     pub(super) action: tokio::sync::Mutex<()>,
     pub(super) current: Mutex<CurrentProcess>,
+    /// The cause of the last exit, from the standard error of that process.
+    pub(super) exit_cause: Mutex<Option<String>>,
     pub(super) restarts: Mutex<Restarts>,
     pub(super) state: watch::Sender<ProcessState>,
 }
@@ -100,6 +106,7 @@ impl NodeSlot {
             lock,
             action: tokio::sync::Mutex::default(),
             current: Mutex::default(),
+            exit_cause: Mutex::default(),
             restarts: Mutex::default(),
             state: watch::channel(ProcessState::default()).0,
         }

@@ -40,6 +40,68 @@ fn an_unexpected_exit_is_reported_with_its_cause() {
 }
 
 #[test]
+fn the_cause_of_an_exit_after_a_panic_is_its_place_and_message() {
+    println!("expected panic: the node broke");
+    for backtrace in ["0", "1", "full"] {
+        let mut home = TestGateway::without_gateway(1);
+        let mut command = home.command();
+        command.env("RUST_BACKTRACE", backtrace);
+        home.launch(command);
+        home.post("/cluster/start", "");
+        send_signal(Signal::USR2, home.pid_of("n1"));
+        let process = home.wait_for_state("n1", "exited");
+        let how = process["how"].as_str().unwrap();
+        assert!(how.starts_with("exit status 101: panicked at "), "{how}");
+        assert!(how.contains("fake_node.rs:"), "{how}");
+        assert!(how.ends_with(": the node broke in two lines"), "{how}");
+    }
+}
+
+#[test]
+fn a_real_node_that_stops_after_a_panic_is_reported_with_the_panic_and_its_advice() {
+    println!("expected panic: a deliberate bug");
+    let process = TestGateway::with_panicked_node().process("n1");
+    let how = process["how"].as_str().unwrap();
+    assert!(
+        how.starts_with("exit status 1: panicked at node/state/src/mutant.rs:"),
+        "{how}"
+    );
+    assert!(how.contains(": a deliberate bug; then wiber-node: "), "{how}");
+    assert!(how.contains("--give-up-entry"), "{how}");
+}
+
+/// Starts a gateway with a fake node that has survived a panic, and so has written to its standard error.
+fn with_old_panic() -> TestGateway {
+    println!("expected panic: a task broke");
+    let home = TestGateway::new(1);
+    home.post("/cluster/start", "");
+    send_signal(Signal::USR1, home.pid_of("n1"));
+    wait_for("the panic is printed", TIMEOUT, || {
+        home.node_stderr("n1").ends_with("backtrace\n").then_some(())
+    });
+    home
+}
+
+#[test]
+fn an_old_line_is_not_the_cause_of_a_kill() {
+    let home = with_old_panic();
+    send_signal(Signal::KILL, home.pid_of("n1"));
+    assert_eq!(home.wait_for_state("n1", "exited")["how"], "signal 9, SIGKILL");
+}
+
+#[test]
+fn a_line_from_before_an_adoption_is_not_the_cause_of_an_exit() {
+    let mut home = with_old_panic();
+    home.end_gateway(Signal::KILL);
+    home.start_gateway();
+    send_signal(Signal::KILL, home.pid_of("n1"));
+    assert_eq!(
+        home.wait_for_state("n1", "exited")["how"],
+        "exit status unknown: this gateway did not start it"
+    );
+}
+
+#[test]
 fn a_requested_stop_or_kill_is_reported_as_expected() {
     let home = TestGateway::new(1);
     home.post("/cluster/start", "");

@@ -175,10 +175,12 @@ async fn announce(
                 .context("cannot print the addresses")?;
         }
     }
+    let status = child.wait().await?;
     let log = fs::read_to_string(folder.join(GATEWAY_LOG))?;
+    let cause = wiber_panics::exit_cause(Some(status), &log);
     bail!(
         "the gateway has ended: {}",
-        log.lines().last().unwrap_or("it has logged nothing")
+        cause.unwrap_or_else(|| status.to_string())
     )
 }
 

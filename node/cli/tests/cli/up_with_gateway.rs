@@ -42,6 +42,7 @@ impl User {
             .args(&words[1..])
             .current_dir(self.path(folder))
             .env_clear();
+        command.envs(std::env::vars_os().filter(|(name, _)| name == wiber_panics::FILE_VARIABLE));
         command.env("HOME", self.0.path()).env("GATEWAY_PORT", "0");
         command
     }
@@ -226,6 +227,21 @@ fn a_folder_whose_ports_another_cluster_has_taken_moves_with_its_data() {
         up.signal(Signal::INT);
         assert!(up.wait().success());
     }
+}
+
+#[test]
+fn a_temporary_cluster_reports_the_panic_of_its_gateway() {
+    // Tokio panics if it may have no threads.
+    println!("expected panic: TOKIO_WORKER_THREADS");
+    let user = User::new();
+    let mut command = user.command("tmp", &[WIBER, "up", "--temporary"]);
+    command
+        .env("TMPDIR", user.path("tmp"))
+        .env("TOKIO_WORKER_THREADS", "0");
+    let output = command.output().expect("wiber starts");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("the gateway has ended: panicked at "), "{said}");
+    assert!(said.trim_end().ends_with("cannot be set to 0"), "{said}");
 }
 
 #[test]

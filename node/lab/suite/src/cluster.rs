@@ -227,13 +227,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the last line of a node's stderr, for an error message. Uses the last node in the list that wrote
-    /// anything.
+    /// Returns the last panic or line on the nodes' stderr, for an error message. Later nodes in the list count as
+    /// later.
     pub(super) fn last_error_line(&self) -> String {
         let read = |at| fs::read_to_string(self.launcher.stderr_file(at)).unwrap_or_default();
         let said: String = (0..self.nodes.len()).map(read).collect();
-        match said.lines().last() {
-            Some(line) => format!("last line on the nodes' stderr: {line}"),
+        match wiber_panics::exit_cause(None, &said) {
+            Some(line) => format!("the nodes' stderr says: {line}"),
             None => "the nodes wrote nothing to stderr".to_owned(),
         }
     }
