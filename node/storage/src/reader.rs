@@ -73,6 +73,11 @@ impl<'a> FrameRange<'a> {
     }
 
     pub(crate) fn read(&self, file: &dyn DiskFile, position: u64, len: usize) -> io::Result<Bytes> {
+        self.read_behind(file, position, len, &[])
+    }
+
+    /// Like [`Self::read`], if an earlier read has already returned the first bytes.
+    fn read_behind(&self, file: &dyn DiskFile, position: u64, len: usize, known: &[u8]) -> io::Result<Bytes> {
         let left = usize::try_from(self.end_position.saturating_sub(position)).unwrap_or(usize::MAX);
         if left < FRAME_HEADER_BYTES {
             let mismatch = Mismatch::new(
@@ -82,12 +87,15 @@ impl<'a> FrameRange<'a> {
             return Err(self.mismatch(position, &mismatch));
         }
         let mut chunk = vec![0; len.min(left)];
-        file.read_at(&mut chunk, position).map_err(|error| {
-            io::Error::new(
-                error.kind(),
-                format!("read {} at byte {position}: {error}", self.path.display()),
-            )
-        })?;
+        let (start, rest) = chunk.split_at_mut(known.len());
+        start.copy_from_slice(known);
+        file.read_at(rest, position + known.len() as u64)
+            .map_err(|error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("read {} at byte {position}: {error}", self.path.display()),
+                )
+            })?;
         Ok(chunk.into())
     }
 }
@@ -105,8 +113,9 @@ pub(crate) fn read_entries(
     let mut entries = Vec::new();
     let mut taken_bytes = 0;
     let (mut index, mut position) = (range.index, range.position);
+    let mut frame_start = Bytes::new();
     while entries.is_empty() && index < to {
-        let chunk = range.read(file, position, chunk_bytes)?;
+        let chunk = range.read_behind(file, position, chunk_bytes, &std::mem::take(&mut frame_start))?;
         let chunk_start = position;
         let mut at = 0;
         while index < to && at + FRAME_HEADER_BYTES <= chunk.len() {
@@ -125,7 +134,8 @@ pub(crate) fn read_entries(
                 let entry_len = header.entry_len as usize;
                 if at + frame_bytes > chunk.len() {
                     // The buffer ends inside this frame, so return the entries collected so far. If there are none yet,
-                    // read again with a size that covers the whole frame.
+                    // read the rest of the frame.
+                    frame_start = chunk.slice(at..);
                     chunk_bytes = frame_bytes;
                     break;
                 }

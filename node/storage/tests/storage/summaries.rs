@@ -99,3 +99,16 @@ fn scattered_entries_share_their_reads_and_skip_what_lies_between() {
         assert!(read.into_iter().eq(driven.read_all().into_iter().step_by(step)));
     }
 }
+
+#[test]
+fn a_large_entry_is_read_only_once() {
+    let disk = MemoryDisk::new();
+    let mut driven = DrivenLog::open(&disk, options(64 << 20, 0)).unwrap();
+    let stored = entries(0..3, 1, 1_500_000);
+    driven.store(stored.clone());
+    drop(driven);
+    let driven = DrivenLog::open(&disk, options(64 << 20, 0)).unwrap();
+    let before = disk.counts().read_bytes;
+    assert!(driven.log.read(1, 2, 1 << 20).unwrap() == stored[1..2]);
+    assert!((1_500_000..1_510_000).contains(&(disk.counts().read_bytes - before)));
+}
