@@ -1,5 +1,6 @@
 """Tests that long details never break what an earlier release could do, or has begun. See `forms/trailer.py`."""
 
+import asyncio
 import functools
 import os
 import sqlite3
@@ -9,6 +10,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import stock
@@ -18,6 +20,8 @@ from releases import COMMITS, TODAY, python_library
 from stock import CHILDREN, Item, Stock, by_id, unset
 from wiber import outbox, testing
 from wiber.forms.notices import warn_once
+from wiber.forms.trailer import has_trailer
+from wiber.messages import store
 
 each_writer = pytest.mark.parametrize("version", [*COMMITS, "today"])
 #: Runs `stock.py` on a version with some arguments, and returns what it has printed.
@@ -158,3 +162,21 @@ def test_a_value_that_fits_only_without_its_details_arrives_without_them(
 def test_a_list_keeps_the_form_that_0_5_0_reads_and_repeats(run: Run) -> None:
     assert run("today", "enqueue", "list") == "False"
     assert run("0.5.0", "enqueue", "list") == "True"
+
+
+def test_a_job_that_is_too_large_leaves_its_neighbours_their_details(monkeypatch: pytest.MonkeyPatch) -> None:
+    messages = [wiber.Queue("q").task(unset).message(by_id(count)) for count in (1_000, 2_000)]
+    committed: list[wiber.Message] = []
+
+    async def commit(_cluster: object, sent: list[wiber.Message], _refuses_duplicates: bool) -> list[store.Stored]:
+        """Refuses the second job until it has shrunk, as a node with a small `max_message` does."""
+        if sent[1].body == messages[1].body:
+            error = wiber.Refused("too_large: the message is too large")
+            error.index = 1
+            raise error
+        committed.extend(sent)
+        return []
+
+    monkeypatch.setattr(store, "_commit", commit)
+    asyncio.run(store.store(Mock(), messages, refuses_duplicates=False))
+    assert [has_trailer(job.body) for job in committed] == [True, False]

@@ -63,6 +63,8 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
                 raise
             if untried.get(at):
                 sent[at] = messages[at]._in_form(untried[at].pop(0))
+            elif is_too_large and error.index is not None and sent[at].declaration and has_trailer(sent[at].body):
+                sent[at] = sent[at]._fitted(0)
             elif is_too_large and any(has_trailer(job.body) for job in sent if job.declaration):
                 sent = [job._fitted(0) for job in sent]
             else:
