@@ -71,6 +71,11 @@ impl Refusal {
         "permission denied: the token's claim `calls` does not name this call",
     );
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
+    pub(super) const ALREADY_CLAIMED: Self = Self::new(
+        105,
+        Cause::BadRequest,
+        "already subscribed by the claim `channels`",
+    );
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
     /// An SDK sends its last subscription token again after a reconnect. The code makes it fetch a new one.
     pub(super) const OUTDATED_TOKEN: Self = Self::new(
@@ -172,7 +177,7 @@ impl Refusal {
     /// An SDK repeats a command after a temporary error. After any other, it gives its connection or subscription up.
     pub(super) fn is_temporary(&self) -> bool {
         // The SDK for Java can subscribe twice, and would end the first subscription after a final 105.
-        matches!(self.code, 100 | 105 | 111)
+        matches!(self.code, 100 | 111) || *self == Self::ALREADY_SUBSCRIBED
     }
 
     /// Makes this refusal affect only one subscription, instead of closing the whole socket. Used when only that

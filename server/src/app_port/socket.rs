@@ -155,15 +155,24 @@ impl UserSocket {
     /// Queues the answers and events, as many records as the window takes, and the pings that are due.
     fn queue_ready_frames(&mut self, context: &Context<'_>) -> Result<(), Refusal> {
         let now = Instant::now();
-        let room_bytes = self.window.room_bytes(now);
+        // An SDK answers pings only after the answer to `connect`, so records wait for the next turn.
+        let is_connected = self.stranger.is_none();
+        let room_bytes = if is_connected {
+            self.window.room_bytes(now)
+        } else {
+            0
+        };
         for frame in self.session.take_frames(context.waker(), room_bytes)? {
+            if is_connected && self.window.needs_ping_before(frame.len()) {
+                self.queue_ping(now);
+            }
             self.queue(&frame);
             self.window.add_output(frame.len());
-            if self.window.needs_ping() && self.stranger.is_none() {
+            if is_connected && self.window.needs_ping() {
                 self.queue_ping(now);
             }
         }
-        if self.stranger.is_none() {
+        if is_connected {
             let is_urgent = self.session.mailbox.take_ping_request();
             if is_urgent {
                 self.ping_at = now + URGENT_PONG_TIMEOUT;

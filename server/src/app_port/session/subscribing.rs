@@ -94,11 +94,11 @@ impl Session {
         }
         let present = {
             let mut state = self.state.lock();
-            if state
-                .find(&asked.channel)
-                .is_some_and(|earlier| !earlier.is_lapsed())
-            {
-                return Err(Refusal::ALREADY_SUBSCRIBED);
+            if let Some(earlier) = state.find(&asked.channel).filter(|earlier| !earlier.is_lapsed()) {
+                return Err(match earlier.opener {
+                    OpenedBy::Client => Refusal::ALREADY_SUBSCRIBED,
+                    OpenedBy::Claim => Refusal::ALREADY_CLAIMED,
+                });
             }
             state
                 .remove(user, &asked.channel)

@@ -67,6 +67,11 @@ impl Window {
         self.pongs != Pongs::Missing && self.bytes_since_ping >= BYTES_PER_PING
     }
 
+    /// Returns whether the first ping must precede a frame. Behind a large frame on a slow link, its pong would be late.
+    pub(super) fn needs_ping_before(&self, frame_bytes: usize) -> bool {
+        self.pongs == Pongs::Awaited && self.unanswered.is_empty() && frame_bytes >= BYTES_PER_PING
+    }
+
     pub(super) fn add_ping(&mut self, now: Instant) {
         self.unanswered.push_back(Ping {
             sent_at: now,

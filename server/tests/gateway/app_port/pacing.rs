@@ -51,6 +51,15 @@ fn a_recovery_stays_close_to_what_the_client_has_confirmed_so_an_answer_passes_i
 }
 
 #[test]
+fn the_first_ping_precedes_a_large_frame() {
+    let rig = Rig::new(&[]);
+    let mut ada = rig.user("ada", &json!({"channels": ["room"]}));
+    rig.publish("room", &"x".repeat(300_000));
+    assert_eq!(ada.socket.text(), "{}");
+    assert_eq!(ada.next_push()["pub"]["offset"], 1);
+}
+
+#[test]
 fn a_client_that_ignores_pings_still_recovers_everything() {
     let rig = Rig::new(&[]);
     let mut ada = recovering_user(&rig);

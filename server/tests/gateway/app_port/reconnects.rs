@@ -108,4 +108,6 @@ fn what_an_sdk_sends_too_early_too_late_or_twice_gets_a_temporary_error() {
     assert_eq!(error_of(&mut ada, "subscribe"), json!([105, true]));
     assert_eq!(ada.ask("send", &json!({"data": 1})), Err(108));
     ada.subscribe("#ada").unwrap();
+    let mut claimed = rig.user("ada", &json!({"channels": ["room"]}));
+    assert_eq!(error_of(&mut claimed, "subscribe"), json!([105, false]));
 }
