@@ -44,7 +44,7 @@ check_without_compiling() {
     step workflow "The workflows" "$tools/actionlint-$actionlint_version/bin/actionlint" .github/workflows/*.yml
     need_conda shellcheck "$tools/shellcheck-$shellcheck_version" "shellcheck=$shellcheck_version"
     step scripts "The scripts of ./dev" "$tools/shellcheck-$shellcheck_version/bin/shellcheck" \
-      --severity warning --exclude SC2048 --external-sources --check-sourced dev config/dev/test-downloads .ci/run .cargo/compile
+      --severity warning --exclude SC2048 --external-sources --check-sourced dev config/dev/test-downloads .ci/run .cargo/{compile,run,watch-panics}
   else
     say "Skipping the lints of the workflows and of the scripts: they need micromamba"
   fi
