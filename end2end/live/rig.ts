@@ -6,10 +6,10 @@ import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { test as base } from '@playwright/test';
 import { leaderOf, type Status } from '../fixtures/admin.ts';
 import { BINARIES, Cluster } from '../fixtures/cluster.ts';
-import { until } from '../fixtures/processes.ts';
+import { test as base } from '../fixtures/panics.ts';
+import { endAllBelow, until } from '../fixtures/processes.ts';
 import { userToken } from './token.ts';
 
 export const PATIENCE_MS = 60_000;
@@ -130,6 +130,8 @@ export class Rig {
     this.#isDisposed = true;
     for (const cleanup of this.#cleanups) cleanup();
     await Promise.all([...this.#processes.values()].filter((child) => child.kill('SIGKILL')).map((child) => once(child, 'exit')));
+    // A test may have started a proxy, too.
+    await endAllBelow(this.cluster.folder);
   }
 
   #log(name: string): string {
