@@ -45,8 +45,11 @@ const TAG_GAP: u8 = 20;
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
 
+/// The log format from which old messages take no memory.
+pub const HISTORY_FORMAT: u32 = 8;
+
 /// The log format of new clusters.
-pub const NEWEST_LOG_FORMAT: u32 = 7;
+pub const NEWEST_LOG_FORMAT: u32 = 8;
 const _: () = assert!(
     crate::settings::newest_format() <= NEWEST_LOG_FORMAT,
     "a setting has a newer log format: raise `NEWEST_LOG_FORMAT`"

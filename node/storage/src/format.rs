@@ -10,7 +10,7 @@ pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
 pub(crate) const FIRST_VERSION: u32 = 1;
 /// The newest file version that this program can open. The file layout is the same in all versions. A higher version
 /// only stops older programs from opening the log, see [`crate::Log::raise_version`].
-pub const NEWEST_VERSION: u32 = 7;
+pub const NEWEST_VERSION: u32 = 8;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 128;
 pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFRM");
 pub(crate) const FRAME_HEADER_BYTES: usize = 48;
