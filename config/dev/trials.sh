@@ -31,6 +31,7 @@ trials() {
   step fuzz "Fuzzing the client port" env WIBER_FUZZ_SESSIONS=10000 cargo test $locked $validated --test sim fuzz::
   step restored "Simulating 200 clusters with restored folders" "$programs/wiber-sim" --restored --seeds 200
   step filling "Simulating 100 clusters with full disks" "$programs/wiber-sim" --filling --seeds 100
+  step history "Simulating 1,000 histories with damaged indexes" "$programs/wiber-sim" --history --seeds 1000
   step full-queue "Simulating 200 queues on full disks" "$programs/wiber-sim" --full-queue --seeds 200
   step steps "Simulating 300 clusters with steps and children" "$programs/wiber-sim" --steps --seeds 300
   step chat "Simulating 200 clusters in which people talk" "$programs/wiber-sim" --chat --seeds 200

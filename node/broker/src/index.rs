@@ -5,15 +5,21 @@
 //! A damaged segment is rebuilt from the log. The snapshot cannot be rebuilt, because its log entries are deleted, so
 //! the node keeps a spare copy (`cut_file.rs`).
 //!
+//! A full checkpoint (`full_checkpoint.rs`) shortens the start, and the locators (`locators.rs`) find old records. Both are
+//! rebuilt, too.
+//!
 //! A segment is written only after its log entries are flushed. So the index never reaches beyond the end of the log.
 
+mod cache;
 mod cut_file;
 mod file;
+mod full_checkpoint;
 mod locators;
 mod open;
 mod rebuild;
 mod room;
 mod scrub;
+mod sum;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -34,7 +40,10 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
 pub(crate) use cut_file::{check_snapshot_lost, is_lost_snapshot, read_cut_part, replace_closed_snapshot};
-pub(crate) use locators::{Locator, LocatorDraft, Row, TopicHash};
+pub(crate) use locators::{
+    AllRows, Coverage, Destination, FoundRows, Locator, LocatorSet, Merge, Row, Spot, Surveyed, TopicKey,
+    WantedRows,
+};
 pub(crate) use open::{OpenedIndex, open, saved_end};
 pub(crate) use writer::IndexWriter;
 
@@ -42,13 +51,14 @@ use wiber_folder::{
     atomic_file::{TemporaryFileMode, error_with_path, replace, sync_dir},
     data_dir::CUT_SNAPSHOT_FILE,
 };
-use wiber_state::{
-    Packer, RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot, StateLimits,
-    SumPurpose, Tables, WindowLimits,
-};
+use wiber_state::{Packer, SealedSegment, SegmentContents, SegmentTables, StateLimits, Tables};
+
+use self::{cache::SegmentCache, full_checkpoint::StartCost};
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
-const CACHED_SEGMENTS: usize = 8;
+const CACHED_TABLES: usize = 8;
+/// The same for the tables with their topics, which only readers of whole segments need.
+const CACHED_CONTENTS: usize = 2;
 const SEGMENT_SUFFIX: &str = ".part";
 
 /// The reason why an index file cannot be used.
@@ -93,8 +103,10 @@ pub(crate) struct Index {
     is_disk_full: AtomicBool,
     /// Whether the disk had no space for the last snapshot that the leader sent.
     is_snapshot_refused: AtomicBool,
-    /// The segments whose tables are cached, each with its first log index. The most recently read segment is last.
-    cached: Mutex<Vec<(u64, Tables)>>,
+    cached_tables: SegmentCache<Tables, CACHED_TABLES>,
+    cached_contents: SegmentCache<SegmentContents, CACHED_CONTENTS>,
+    /// Locked after `writing`.
+    start_cost: Mutex<StartCost>,
     pub locators: locators::Locators,
 }
 
@@ -119,7 +131,11 @@ impl Index {
         // Reserve space for retention's next snapshot first. If this segment filled the disk, retention could not write
         // that snapshot.
         self.reserve_if_possible(&mut written, self.record_checkpoint_size(segment))?;
-        self.write(segment, &mut written.packer)
+        self.write(segment, &mut written.packer)?;
+        (self.start_cost.lock()).add_segment(segment.meta.last.index, segment.delta.repeated_bytes());
+        // The scan for the locators is about to read the segment's last entries.
+        (self.cached_contents).put(segment.meta.first_index, segment.contents.clone());
+        Ok(())
     }
 
     /// Returns the size that a snapshot at the segment's end would have. Also updates `checkpoint_bytes` to the size of
@@ -151,10 +167,14 @@ impl Index {
     ) -> io::Result<()> {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
-            let (saved, ids) = self.state_before(at.index + 1, unsaved, SumPurpose::Snapshot)?;
-            let snapshot = saved.into_cut(ids, cut_entry).map_err(invalid_data_error)?;
-            self.write_cut(&mut written, snapshot.encode().map_err(invalid_data_error)?)?;
+            let sum = self.sum_segments(at.index + 1, unsaved)?;
+            let encoded = sum
+                .saved
+                .into_cut(sum.ids, cut_entry)
+                .and_then(|snapshot| snapshot.encode());
+            self.write_cut(&mut written, encoded.map_err(invalid_data_error)?)?;
         }
+        self.cut_locators(at.index + 1)?;
         self.delete_segments(at.index)?;
         self.finish_cut(&mut written)
     }
@@ -163,6 +183,7 @@ impl Index {
     pub(crate) fn install(&self, snapshot: Bytes) -> io::Result<()> {
         let mut written = self.writing.lock();
         self.write_cut(&mut written, snapshot)?;
+        self.cut_locators(written.cut.map_or(0, |cut| cut + 1))?;
         self.delete_segments(u64::MAX)?;
         self.finish_cut(&mut written)
     }
@@ -173,21 +194,33 @@ impl Index {
 
     /// Returns the tables of a sealed segment. Blocks if they must be read from the segment's file.
     pub(crate) fn tables_of(&self, sealed: SegmentTables) -> io::Result<Tables> {
-        sealed.unsaved.map_or_else(|| self.tables(sealed.segment), Ok)
+        match sealed.unsaved {
+            Some(contents) => Ok(contents.tables),
+            None => self.tables(sealed.segment),
+        }
     }
 
     /// Returns the tables of the saved segment that starts at the log index `segment`. Rebuilds a missing or damaged
     /// file. Fails with `NotFound` if retention deleted the segment. Blocks the thread while it reads the disk.
     pub(crate) fn tables(&self, segment: u64) -> io::Result<Tables> {
-        let mut cached = self.cached.lock();
-        if let Some(at) = cached.iter().position(|(first, _)| *first == segment) {
-            let found = cached.remove(at);
-            let tables = found.1.clone();
-            cached.push(found);
-            return Ok(tables);
+        (self.cached_tables).get_or_load(segment, || self.read_saved(segment, file::Header::tables))
+    }
+
+    /// Like [`Self::tables_of`], but with the segment's topics, which take longer to read.
+    pub(crate) fn contents_of(&self, sealed: SegmentTables) -> io::Result<SegmentContents> {
+        let load = || self.read_saved(sealed.segment, file::Header::contents);
+        match sealed.unsaved {
+            Some(contents) => Ok(contents),
+            None => self.cached_contents.get_or_load(sealed.segment, load),
         }
-        drop(cached);
-        let tables = match self.read_segment(segment, |header, file| header.tables(file)) {
+    }
+
+    fn read_saved<T>(
+        &self,
+        segment: u64,
+        read: impl Fn(&file::Header, &dyn DiskFile) -> Result<T, Damage>,
+    ) -> io::Result<T> {
+        match self.read_segment(segment, &read) {
             Err(error) if needs_rebuild(&error) => {
                 let written = self.writing.lock();
                 if written.cut.is_some_and(|cut| segment <= cut) {
@@ -195,67 +228,10 @@ impl Index {
                         "retention deleted the index segment that begins at entry {segment}"
                     )));
                 }
-                self.read_or_rebuild(segment, |header, file| header.tables(file))?
+                self.read_or_rebuild(segment, read)
             }
-            other => other?,
-        };
-        let mut cached = self.cached.lock();
-        if cached.len() >= CACHED_SEGMENTS {
-            cached.remove(0);
+            other => other,
         }
-        cached.push((segment, tables.clone()));
-        Ok(tables)
-    }
-
-    /// Returns `(state, ids in the dedup window)` as they were just before the log entry `end`. That entry must be the
-    /// first of a segment. Rebuilds missing and damaged segment files. The caller must hold the lock `writing`.
-    fn state_before(
-        &self,
-        end: u64,
-        unsaved: &[Arc<SealedSegment>],
-        purpose: SumPurpose,
-    ) -> io::Result<(SavedState, Vec<RememberedId>)> {
-        let Snapshot {
-            checkpoint,
-            ids,
-            deltas,
-        } = self.snapshot()?.unwrap_or_default();
-        let (mut next, mut clock_ms) = (
-            checkpoint.applied.map_or(0, |cut| cut.index + 1),
-            checkpoint.clock_ms,
-        );
-        let mut saved = SavedState::new(checkpoint, deltas, purpose).map_err(invalid_data_error)?;
-        let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
-        let mut firsts = Vec::new();
-        while next < end {
-            let (meta, changes) = match in_memory(next) {
-                Some(segment) => (
-                    segment.meta.clone(),
-                    SegmentChanges::new(segment.after.clone(), segment.delta.clone()),
-                ),
-                None => self.read_or_rebuild(next, |header, file| header.changes(file, &saved))?,
-            };
-            saved.add(changes).map_err(invalid_data_error)?;
-            firsts.push(next);
-            (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
-        }
-        if next != end {
-            return Err(not_found(format!(
-                "no index segment ends right before entry {end}"
-            )));
-        }
-        let ids_of = |first| match in_memory(first) {
-            Some(segment) => Ok(segment.ids.clone()),
-            None => self.ids_of(first),
-        };
-        Ok((
-            saved,
-            remembered_ids(self.limits.window, clock_ms, &firsts, ids_of, ids)?,
-        ))
-    }
-
-    fn ids_of(&self, segment: u64) -> io::Result<Vec<RememberedId>> {
-        self.read_or_rebuild(segment, |header, file| header.ids(file))
     }
 
     fn read_segment<T>(
@@ -304,25 +280,23 @@ impl Index {
         Ok(firsts)
     }
 
-    /// Deletes the files of all segments that begin at or before `log_index`.
+    /// Deletes the files of all segments that begin at or before `log_index`, and a full checkpoint that covers no later one.
     fn delete_segments(&self, log_index: u64) -> io::Result<()> {
-        let had_locators = self.delete_locators(log_index)?;
+        self.cut_full_checkpoint(log_index)?;
         let firsts = self.saved_segments()?;
-        self.remove(
-            firsts.into_iter().filter(|first| *first <= log_index),
-            had_locators,
-        )
+        self.remove(firsts.into_iter().filter(|first| *first <= log_index))
     }
 
-    /// Deletes segment files, and syncs the directory to make the deletion durable. Pass `removed` as true if the
-    /// caller has deleted other files in the directory, so that it is synced even if `firsts` is empty.
-    fn remove(&self, firsts: impl Iterator<Item = u64>, mut removed: bool) -> io::Result<()> {
+    /// Deletes segment files, and syncs the directory to make the deletion durable.
+    fn remove(&self, firsts: impl Iterator<Item = u64>) -> io::Result<()> {
+        let mut removed = false;
         for first in firsts {
             let path = self.dir.join(segment_file_name(first));
             self.disk
                 .unlink(&path)
                 .map_err(|e| error_with_path(&path, "cannot delete", &e))?;
-            self.cached.lock().retain(|(cached, _)| *cached != first);
+            self.cached_tables.remove(first);
+            self.cached_contents.remove(first);
             removed = true;
         }
         if removed {
@@ -335,32 +309,6 @@ impl Index {
     pub(crate) fn cut_path(&self) -> PathBuf {
         self.dir.join(CUT_SNAPSHOT_FILE)
     }
-}
-
-/// Collects the message ids that a node must remember to recognize duplicates, oldest first.
-///
-/// `ids_of` reads the ids of one of the `segments`. `before` holds the older ids, from the snapshot. `clock_ms` is the
-/// replicated clock at the end of the last segment.
-fn remembered_ids(
-    window: WindowLimits,
-    clock_ms: u64,
-    segments: &[u64],
-    ids_of: impl Fn(u64) -> io::Result<Vec<RememberedId>>,
-    before: Vec<RememberedId>,
-) -> io::Result<Vec<RememberedId>> {
-    let mut newest_first: Vec<RememberedId> = Vec::new();
-    let of_segments = segments.iter().rev().map(|first| ids_of(*first));
-    for ids in of_segments.chain([Ok(before)]) {
-        for id in ids?.into_iter().rev() {
-            if id.is_expired(window.age_ms, clock_ms) || newest_first.len() == window.ids {
-                newest_first.reverse();
-                return Ok(newest_first);
-            }
-            newest_first.push(id);
-        }
-    }
-    newest_first.reverse();
-    Ok(newest_first)
 }
 
 /// Returns whether the error means that a segment's file is missing or damaged, so that the segment must be rebuilt.

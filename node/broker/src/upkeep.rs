@@ -3,6 +3,7 @@
 pub(crate) mod agreement;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
+pub(crate) mod full_checkpoints;
 pub(crate) mod leader_tasks;
 pub(crate) mod locators;
 pub(crate) mod log_format;
@@ -10,4 +11,5 @@ pub(crate) mod old_markers;
 pub(crate) mod purge;
 pub(crate) mod retention;
 pub(crate) mod schedules;
+pub(crate) mod spans;
 pub(crate) mod timers;

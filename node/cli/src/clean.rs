@@ -1,6 +1,10 @@
 //! `wiber clean`: erases all deleted data from the disks, and waits until every member confirms the erasure.
 
-use std::{cell::Cell, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    time::Duration,
+};
 
 use anyhow::ensure;
 use clap::Args;
@@ -76,6 +80,7 @@ async fn clean(nodes: &[NodeSpec], options: &CleanOptions) -> anyhow::Result<()>
         own: OwnCluster::new(nodes),
         index: None,
         is_left_over: Cell::default(),
+        first_seen: RefCell::default(),
     };
     let (since, mut reported, mut left_over) = (Instant::now(), Instant::now(), 0);
     let mut has_hinted = false;
@@ -117,6 +122,28 @@ struct Cleaning<'a> {
     /// Whether a node has finished erasing but still has an old log file, because its disk was too full to start a new
     /// one.
     is_left_over: Cell<bool>,
+    first_seen: RefCell<BTreeMap<RaftId, Pace>>,
+}
+
+/// Where a member's log began when this command first saw it.
+#[derive(Clone, Copy)]
+struct Pace {
+    began: Instant,
+    first_index: u64,
+}
+
+impl Pace {
+    /// Says what share of the entries up to `end` is cleaned, and how long the rest takes at the same pace.
+    fn describe(self, cleaned: u64, end: u64, now: Instant) -> String {
+        let done = cleaned.saturating_sub(self.first_index);
+        let left = end.saturating_sub(cleaned);
+        let percent = 100 * done / (done + left).max(1);
+        match ((now - self.began).as_secs() * left).checked_div(done) {
+            Some(seconds @ ..120) => format!("{percent}%, about {} s left", seconds.max(1)),
+            Some(seconds) => format!("{percent}%, about {} min left", seconds / 60),
+            None => "0%".to_owned(),
+        }
+    }
 }
 
 fn retryable_refusal(reason: String) -> Refusal {
@@ -231,8 +258,31 @@ impl Cleaning<'_> {
         } else {
             ""
         };
+        let pace = *(self.first_seen.borrow_mut().entry(raft_id)).or_insert_with(|| Pace {
+            began: Instant::now(),
+            first_index: clean_before,
+        });
+        let progress = pace.describe(clean_before, index, Instant::now());
         Err(retryable_refusal(format!(
-            "{id} has cleaned {clean_before} of {index} log entries{hint}"
+            "{id} has cleaned {clean_before} of {index} log entries ({progress}){hint}"
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_progress_counts_from_the_start_of_the_log() {
+        let pace = Pace {
+            began: Instant::now(),
+            first_index: 1_000,
+        };
+        let after =
+            |seconds, cleaned| pace.describe(cleaned, 2_000, pace.began + Duration::from_secs(seconds));
+        assert_eq!(after(5, 1_000), "0%");
+        assert_eq!(after(10, 1_250), "25%, about 30 s left");
+        assert_eq!(after(600, 1_500), "50%, about 10 min left");
     }
 }

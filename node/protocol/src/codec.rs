@@ -84,6 +84,15 @@ impl Reader {
         Ok(self.buf.split_to(len))
     }
 
+    /// Like [`Self::take`], but appends the bytes to `out`.
+    #[inline]
+    pub fn copy_to(&mut self, what: &'static str, len: usize, out: &mut Vec<u8>) -> Result<(), DecodeError> {
+        self.ensure_remaining(what, len)?;
+        out.extend_from_slice(&self.buf[..len]);
+        self.buf.advance(len);
+        Ok(())
+    }
+
     pub fn skip(&mut self, what: &'static str, len: usize) -> Result<(), DecodeError> {
         self.ensure_remaining(what, len)?;
         self.buf.advance(len);

@@ -12,12 +12,15 @@
 //!          expire, cut     last_index: varint
 //!          erase, seal, cancel erase
 //!                          nothing
+//!          compact         count: varint · { topic: bytes }*
+//!          split           count: varint · { topic: bytes · created_index: varint · count: varint · { part }* }*
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
+//! part   = first: varint · count: varint · bytes: varint · clock_ms: varint · address: varint
 //! place  = log_index - first_index: varint · ordinal: varint · term: varint · offset: varint
 //! ```
 //! In the batch of a chunk, each record has its final Lamport time.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -41,6 +44,8 @@ const TAG_CANCEL_ERASE: u8 = 17;
 const TAG_FREE_DONE: u8 = 18;
 const TAG_MAX_ENDED_JOBS: u8 = 19;
 const TAG_GAP: u8 = 20;
+const TAG_COMPACT: u8 = 21;
+const TAG_SPLIT: u8 = 22;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
@@ -83,7 +88,7 @@ pub struct ClusterLimits {
     pub delayed_records: u64,
 }
 
-/// The cluster's `retention` and `limits.max_message` settings. They do not affect how an entry is applied.
+/// The cluster's `retention` and `limits.max_message` settings. `apply` only asks whether there is any retention.
 ///
 /// The log stores them for two cases: after a restore, and while the nodes cannot compare their configuration files.
 /// The stored settings then stay in force.
@@ -130,6 +135,31 @@ pub enum Upkeep {
     Cut {
         last_index: u64,
     },
+    /// Makes these topics from before format 8 forget where their records lie, and merges their spans. Needs format 8.
+    Compact(Vec<Arc<str>>),
+    /// Splits merged spans, so that limits can delete their records one part at a time. Needs format 8.
+    Split(Vec<SpanSplit>),
+}
+
+/// How to split the oldest span of a topic. A span describes records with consecutive offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpanSplit {
+    pub topic: Arc<str>,
+    /// The log entry that created the topic.
+    pub created_index: u64,
+    /// The span's first parts, without gaps. Any rest stays merged.
+    pub parts: Vec<SpanPart>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpanPart {
+    pub first: u64,
+    pub count: u32,
+    pub bytes: u32,
+    /// When the last record was stored, by the topic's clock.
+    pub clock_ms: u64,
+    /// The log entry to which the last record was first written.
+    pub address: u64,
 }
 
 /// Copies of all live records that were first written to the log entries `first_index..=last_index`, in their order.
@@ -172,6 +202,12 @@ impl Default for Policy {
     }
 }
 
+impl Policy {
+    pub fn has_retention(&self) -> bool {
+        self.max_age_ms.or(self.max_bytes).is_some()
+    }
+}
+
 impl ClusterLimits {
     /// The limits of a log in format 1.
     pub const FORMAT_1: Self = Self {
@@ -183,6 +219,10 @@ impl ClusterLimits {
 
 crate::wire! { Compact: struct ClusterLimits { topics, tracked_records, delayed_records } }
 crate::wire! { Compact: struct Policy { max_age_ms, max_bytes, max_message_bytes } }
+crate::wire! { Compact:
+    struct SpanSplit { topic, created_index, parts }
+    struct SpanPart { first, count, bytes, clock_ms, address }
+}
 
 impl Upkeep {
     pub fn encode(self) -> Bytes {
@@ -204,6 +244,8 @@ impl Upkeep {
                 chunk.put(&mut out);
             }
             Self::Cut { last_index } => put!(&mut out, TAG_CUT, last_index),
+            Self::Compact(topics) => put!(&mut out, TAG_COMPACT, topics),
+            Self::Split(splits) => put!(&mut out, TAG_SPLIT, splits),
         }
         out.freeze()
     }
@@ -225,6 +267,8 @@ impl Upkeep {
             TAG_SEAL => Self::Seal,
             TAG_GAP => Self::Gap(reader.varint("gap")?),
             TAG_FREE_DONE => Self::FreeDone,
+            TAG_COMPACT => Self::Compact(reader.get("topics")?),
+            TAG_SPLIT => Self::Split(reader.get("splits")?),
             TAG_CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
@@ -238,6 +282,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [TAG_LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
+            [TAG_COMPACT | TAG_SPLIT, ..] => HISTORY_FORMAT,
             [TAG_MAX_ENDED_JOBS | TAG_GAP, ..] => 5,
             [TAG_POLICY | TAG_SEAL | TAG_CANCEL_ERASE, ..] => 4,
             [TAG_FORMAT_3 | TAG_ERASE, ..] => 3,

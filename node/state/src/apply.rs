@@ -441,6 +441,7 @@ impl State {
         let arrival = Arrival {
             log_index,
             segment: self.index.growing.first_index,
+            has_retention: self.upkeep.policy.has_retention(),
             clock_ms: self.clock_ms,
             downtime_ms: self.streams.time.downtime_before(record, now),
             is_unsure: self.streams.time.has_unreliable_dates(),

@@ -24,7 +24,7 @@ use wiber_protocol::{
 
 use super::{
     ChunkPlace, Consumer, DelayedEntry, DueTime, Key, LeaderTask, LeaderTaskName, LeaderTasks, RetentionStep,
-    RetentionSteps, ScheduleState, Topic, consumers,
+    RetentionSteps, ScheduleState, SegmentRange, Topic, consumers,
     delayed::DelayedKey,
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
@@ -76,6 +76,26 @@ impl Delta {
             + size_of_val(&*self.leader_tasks)
             + size_of_val(&*self.long_ids)
             + consumers::size_bytes(&self.consumers)
+    }
+
+    /// Returns the size of the changes to topics and rooms. A chat repeats these changes for ever, in a log without cuts.
+    pub fn repeated_bytes(&self) -> u64 {
+        (self.topics.len() + self.rooms.size_bytes()) as u64
+    }
+
+    /// Returns where each topic's records are in the delta's own index segment, sorted by name.
+    pub fn ranges(&self) -> Result<Arc<[(Arc<str>, SegmentRange)]>, DecodeError> {
+        let mut reader = Reader::new(self.topics.clone());
+        let mut ranges = Vec::new();
+        while reader.remaining() > 0 {
+            let name: Arc<str> = reader.get("topic name")?;
+            if reader.flag("topic is known")?
+                && let Some(range) = Topic::new(0).read_changes(&mut reader)?
+            {
+                ranges.push((name, range));
+            }
+        }
+        Ok(ranges.into())
     }
 
     /// Writes the delta for a checkpoint in this log format.
@@ -261,10 +281,10 @@ impl DeltaSum {
         //
         // Merge before applying the deletions in `delta.expired`. Otherwise the merge could delete the records of a
         // topic that the same `delta` exempts from retention.
-        let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
-        if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
+        let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 4 << 20 };
+        if self.readers.len() > 1 && self.unread_bytes > 2 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;
-            self.push_reader(&merged)?;
+            self.push_reader(merged)?;
         }
         self.ages.kept.extend(&delta.ages);
         if let Some(last_index) = delta.expired {
@@ -283,22 +303,30 @@ impl DeltaSum {
             let mut reader = Reader::new(delta.topics);
             while reader.remaining() > 0 {
                 let name: Arc<str> = reader.string("topic name")?.into();
-                if let Some(topic) = read_topic(&mut reader, self.decoded.remove(&name))? {
-                    self.decoded.insert(name, topic);
+                if reader.flag("topic is known")? {
+                    let topic = self.decoded.entry(name).or_insert_with(|| Topic::new(0).into());
+                    read_topic(&mut reader, topic)?;
+                } else {
+                    self.decoded.remove(&name);
                 }
             }
             return Ok(());
         }
-        self.push_reader(&delta.topics)
+        // Copy a small part of a file, because the slice would keep the whole file in memory.
+        let is_small = delta.topics.len() < 4 << 20;
+        self.push_reader(if is_small {
+            Bytes::copy_from_slice(&delta.topics)
+        } else {
+            delta.topics
+        })
     }
 
-    fn push_reader(&mut self, topics: &[u8]) -> Result<(), DecodeError> {
+    fn push_reader(&mut self, topics: Bytes) -> Result<(), DecodeError> {
         if self.readers.is_empty() {
             (self.merged_bytes, self.unread_bytes) = (topics.len(), 0);
         }
         self.unread_bytes += topics.len();
-        // Copy the bytes, because a slice would keep the whole file in memory.
-        self.readers.push(Reader::new(Bytes::copy_from_slice(topics)));
+        self.readers.push(Reader::new(topics));
         self.read_name(self.readers.len() - 1)
     }
 
@@ -311,13 +339,18 @@ impl DeltaSum {
     }
 
     /// Removes and returns the next topic in the order of names, with the changes of all deltas applied.
-    pub(super) fn next_topic(&mut self) -> Result<Option<(Arc<str>, Topic)>, DecodeError> {
+    pub(super) fn next_topic(&mut self) -> Result<Option<(Arc<str>, Box<Topic>)>, DecodeError> {
         let mut found = self.decoded.pop_first();
-        let mut known = None;
+        let mut known: Option<Box<Topic>> = None;
         while found.is_none()
             && let Some(Reverse((name, at))) = self.next.pop()
         {
-            known = read_topic(&mut self.readers[at], known.take())?;
+            let reader = &mut self.readers[at];
+            if reader.flag("topic is known")? {
+                read_topic(reader, known.get_or_insert_with(|| Topic::new(0).into()))?;
+            } else {
+                known = None;
+            }
             self.read_name(at)?;
             if self.next.peek().is_none_or(|Reverse((next, _))| *next != name) {
                 found = known.take().map(|topic| (name.into(), topic));
@@ -330,14 +363,15 @@ impl DeltaSum {
             if let Some(cut) = self.cut {
                 topic.drop_obsolete_locations(cut);
             }
-            (name, *topic)
+            (name, topic)
         }))
     }
 
     /// Merges the topics of all deltas added so far. Returns the merged topics in the encoding of a delta's `topics`
     /// field.
     fn take_topics(&mut self) -> Result<Bytes, DecodeError> {
-        let mut topics = BytesMut::new();
+        // Unused capacity takes no memory, whereas growing would copy the buffer.
+        let mut topics = BytesMut::with_capacity(self.unread_bytes);
         while let Some((name, topic)) = self.next_topic()? {
             put_topic(&mut topics, &name, Some(&topic), EncodingBaseline::START);
         }
@@ -363,17 +397,13 @@ impl DeltaSum {
     }
 }
 
-/// Reads the changes to one topic and applies them to `known`, the topic's state so far. The caller has already read
-/// the name. Returns `None` if the delta removes the topic.
-fn read_topic(reader: &mut Reader, known: Option<Box<Topic>>) -> Result<Option<Box<Topic>>, DecodeError> {
-    if !reader.flag("topic is known")? {
-        return Ok(None);
-    }
-    let (before, mut topic) = (reader.remaining(), known.unwrap_or_else(|| Topic::new(0).into()));
+/// Reads the changes to one topic and applies them to `topic`. The caller has already read the name and the flag.
+fn read_topic(reader: &mut Reader, topic: &mut Topic) -> Result<(), DecodeError> {
+    let before = reader.remaining();
     topic.read_changes(reader)?;
     if reader.remaining() < before / 2 {
         // Copy the unread bytes and free the delta's buffer, so that a large topic is not in memory twice.
         *reader = Reader::new(Bytes::copy_from_slice(&reader.clone().rest()));
     }
-    Ok(Some(topic))
+    Ok(())
 }

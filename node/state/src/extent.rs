@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::ids::LogId;
+use wiber_protocol::{codec::Compact, ids::LogId, wire};
 
 /// The records of one topic in one log entry. Their offsets are consecutive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct SegmentMeta {
     /// The replicated clock after the last entry, in milliseconds.
     pub clock_ms: u64,
 }
+
+wire! { Compact: struct SegmentMeta { first_index, last, bytes, weight, clock_ms } }
 
 /// The range of rows that belong to one topic in a sealed segment's `runs` table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The index of the log: its segments (`segment.rs`), lookups in them (`places.rs`), and the pending writes and
 //! deletions of their files (`jobs.rs`).
 
+mod contents;
 mod jobs;
 mod places;
 mod recent;
@@ -13,6 +14,7 @@ use wiber_protocol::ids::LogId;
 #[cfg(test)]
 pub(crate) use self::recent::RecentTopics;
 pub use self::{
+    contents::SegmentContents,
     jobs::IndexFileJob,
     places::{EntryLookup, EntryNoteLookup, SegmentTables},
     segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},
@@ -43,6 +45,17 @@ impl Index {
     /// Returns the sealed segments, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentMeta> + Clone {
         self.segments.iter()
+    }
+
+    /// Returns the sealed segments from the one that contains the entry `log_index` on, oldest first.
+    pub fn segments_from(&self, log_index: u64) -> impl DoubleEndedIterator<Item = &SegmentMeta> {
+        let first = self.segments.partition_point(|meta| meta.last.index < log_index);
+        self.segments.range(first..)
+    }
+
+    /// Returns the first log index of the growing segment.
+    pub fn sealed_end(&self) -> u64 {
+        self.growing.first_index
     }
 
     /// Returns how many bytes of the growing segment count towards the cluster's `retention` limit.

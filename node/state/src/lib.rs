@@ -66,7 +66,7 @@ use wiber_protocol::{
     record::Batch,
     rooms::RoomEvent,
     rpc::PublishOutcome,
-    upkeep::Upkeep,
+    upkeep::{HISTORY_FORMAT, Upkeep},
 };
 
 pub use ages::{RetentionStep, RetentionSteps};
@@ -91,20 +91,21 @@ pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, ForgottenIds, MessageIds, RememberedId, WindowLimits};
 pub use index::{
-    EntryLookup, EntryNote, EntryNoteLookup, Index, IndexFileJob, Position, SealedSegment, SegmentTables,
-    StateLimits, Tables,
+    EntryLookup, EntryNote, EntryNoteLookup, Index, IndexFileJob, Position, SealedSegment, SegmentContents,
+    SegmentTables, StateLimits, Tables,
 };
 pub use invariant::{Invariant, Violation};
 pub use jobs::{HISTOGRAM_BOUNDS_MS, JobWakeups, Jobs, NameTotals, StoredResult, WakeupHash};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use people::ConversationIndex;
 pub use read::{
+    deletions::Trimmed,
     find::FoundEntries,
     jobs::{JobData, JobView, QueueTotals, SearchCandidate, SearchPosition, SearchStep},
     listing::Rate,
     matching::{MAX_CANDIDATES, MatchedEntry, MatchingLookup},
     selection::{Query, Selection, Start, max_selection_steps},
-    survey::{LogUsage, UsageSurvey},
+    survey::{LiveWeight, LogUsage, PlacedRecords, UsageSurvey},
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
@@ -118,7 +119,7 @@ pub use streams::{
 };
 pub use sweeps::Sweeps;
 pub use table::{DeliveryTerms, KeyOffsets, Row, RowTable};
-pub use topic::{SegmentRange, Topic};
+pub use topic::{SegmentRange, Span, SpanSteps, Topic};
 pub use topics::{DELETED_TOPIC_TTL_MS, Topics, is_hidden};
 pub use upkeep::UpkeepState;
 
@@ -269,6 +270,7 @@ impl State {
                 }
                 self.format.raise(*number, *limits);
                 self.topics.notes_causes = self.format.at_least(4);
+                self.topics.creates_compact = self.format.at_least(HISTORY_FORMAT);
                 self.consumers.adopt_log_format(self.now().into_env(&self.topics));
             }
             Change::Upkeep(Upkeep::Gap(ms)) => self.apply_restore_gap(*ms, &mut applied.trimmed),
@@ -375,7 +377,7 @@ impl State {
         const MAX_CHECKED_BYTES: u64 = 64 << 10;
         // Skip this check while a mutant (a deliberate bug) is enabled. The mutant exists to test the simulation's own
         // checks, so this check must not catch the bug first.
-        if mutant::SELF_CHECKS_ENABLED && !mutant::is_any_broken() {
+        if mutant::SELF_CHECKS_ENABLED && !mutant::is_any_broken() && !self.topics.is_partial() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
             if bytes <= MAX_CHECKED_BYTES
                 && turn.is_multiple_of(1 + bytes / CHECKED_BYTES_PER_ENTRY)

@@ -117,6 +117,14 @@ mutants! {
     CleaningSkipsRecord,
     /// A record that is read without the rest of its log entry is not compared with its checksum.
     LocatedRecordUnchecked,
+    /// A block of a locator is not compared with its checksum.
+    LocatorBlockUnchecked,
+    /// A merge of locators drops the rows of its second input.
+    MergeLosesRows,
+    /// The split of a merged span is missing from the saved changes.
+    SplitNotSaved,
+    /// A full checkpoint lacks the ids of the dedup window.
+    IdsNotInFullCheckpoint,
     /// No disk space is reserved for the records that cleaning must copy.
     /// Only `--filling` detects this.
     NoRoomToClean,

@@ -1,6 +1,6 @@
 //! Read-only queries that combine several parts of the state.
 
-mod deletions;
+pub(crate) mod deletions;
 pub(crate) mod find;
 pub(crate) mod jobs;
 pub(crate) mod listing;
@@ -74,6 +74,11 @@ impl State {
     /// Returns whether the records of a topic are deleted when its consumers are done with them.
     pub fn deletes_consumed(&self, name: &str) -> bool {
         self.streams.deletes_consumed(name) || self.topics.get(name).is_some_and(Topic::deletes_done)
+    }
+
+    /// Converts a time of the replicated clock to the clock by which `topic` dates its records.
+    pub fn topic_clock_ms(&self, topic: &Topic, clock_ms: u64) -> u64 {
+        clock_ms + topic.clock_lead_ms(self.streams.time.downtime_ms)
     }
 
     /// Returns a stream and its topic.

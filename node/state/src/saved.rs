@@ -27,6 +27,7 @@ use wiber_protocol::{
 use self::patch::Signature;
 use crate::{
     Checkpoint, Consumer, Delta, Key, RememberedId, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
+    Topic,
     delta::{DeltaSum, SumPurpose},
     journal::Changes,
 };
@@ -125,6 +126,25 @@ impl SegmentChanges {
             delta,
         }
     }
+
+    /// See [`Delta::repeated_bytes`].
+    pub fn repeated_bytes(&self) -> u64 {
+        self.delta.repeated_bytes()
+    }
+}
+
+impl Delta {
+    /// Decodes the delta of [`Packer::pack`] without the previous segment. The result lacks the consumers.
+    pub fn read_packed(delta: Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(delta);
+        for _ in 0..reader.count("consumers")? {
+            reader.get::<Key>("consumer")?;
+            if reader.flag("consumer exists")? {
+                patch::skip(&mut reader)?;
+            }
+        }
+        Self::read(&mut reader)
+    }
 }
 
 /// A state that is being rebuilt from disk: a snapshot, plus the changes of the later index segments.
@@ -150,6 +170,13 @@ impl SavedState {
         }
         saved.checkpoint = MaybeDecoded::Decoded(checkpoint);
         Ok(saved)
+    }
+
+    /// Notes that the log is deleted up to the position of the snapshot with this `checkpoint`.
+    pub fn note_cut(&mut self, checkpoint: &Checkpoint) {
+        if checkpoint.cut >= self.cut.0 {
+            self.cut = (checkpoint.cut, checkpoint.cut_entry);
+        }
     }
 
     /// Decodes the output of [`Packer::pack`] for the next segment. Fails if the patches were made against a different
@@ -218,7 +245,30 @@ impl SavedState {
     ) -> Result<State, DecodeError> {
         let (checkpoint, sum) = self.finish()?;
         segments.retain(|meta| checkpoint.cut.is_none_or(|cut| meta.first_index > cut.index));
-        State::from_delta_sum(limits, checkpoint, ids, sum, segments)
+        State::from_delta_sum(limits, checkpoint, ids, sum, segments, &|_, _| true)
+    }
+
+    /// Builds a state that can only replay the next index segment. It lacks the idle topics for which `is_needed` returns
+    /// false. Check [`crate::Topics::missed_names`] after the replay.
+    pub fn into_partial_state(
+        self,
+        limits: StateLimits,
+        ids: Vec<RememberedId>,
+        is_needed: &dyn Fn(&str, &Topic) -> bool,
+    ) -> Result<State, DecodeError> {
+        let (checkpoint, sum) = self.finish()?;
+        State::from_delta_sum(limits, checkpoint, ids, sum, [], is_needed)
+    }
+
+    /// Returns the whole state as of the end of the last added segment, in the form of a snapshot.
+    pub fn into_full_checkpoint(self, ids: Vec<RememberedId>) -> Result<Snapshot, DecodeError> {
+        let (checkpoint, mut sum) = self.finish()?;
+        sum.cut = checkpoint.cut.map(|cut| cut.index);
+        Ok(Snapshot {
+            checkpoint,
+            ids,
+            deltas: vec![sum.into_delta()?],
+        })
     }
 
     /// Returns a snapshot as of the end of the last added segment. With it, the log up to that point can be deleted.

@@ -1,14 +1,14 @@
 //! Saves the state as sealed index segments, checkpoints and snapshots, and restores the state from them.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use bytes::BytesMut;
-use wiber_protocol::{codec::DecodeError, ids::LogId};
+use wiber_protocol::{codec::DecodeError, ids::LogId, upkeep::HISTORY_FORMAT};
 
 use crate::{
     Checkpoint, Chunks, Consumers, DedupWindow, DelayedIndex, Delta, ForgottenIds, Index, LeaderTasks,
-    MessageIds, RememberedId, RetentionStep, Revocations, Rooms, Schedules, SealedSegment, SegmentMeta,
-    Snapshot, State, StateLimits, Sweeps, Topics, UpkeepState,
+    MessageIds, RememberedId, RetentionStep, Revocations, Rooms, Schedules, SealedSegment, SegmentContents,
+    SegmentMeta, Snapshot, State, StateLimits, Sweeps, Topic, Topics, UpkeepState,
     delta::{DeltaSum, SumPurpose},
     index::GrowingSegment,
     jobs::Jobs,
@@ -41,15 +41,17 @@ impl State {
         } = snapshot;
         let mut sum = DeltaSum::new(SumPurpose::State);
         deltas.into_iter().try_for_each(|delta| sum.add(delta))?;
-        Self::from_delta_sum(limits, checkpoint, ids, sum, segments)
+        Self::from_delta_sum(limits, checkpoint, ids, sum, segments, &|_, _| true)
     }
 
+    /// Builds the state. It lacks the idle topics for which `is_needed` returns false (`topics/omitted.rs`).
     pub(crate) fn from_delta_sum(
         limits: StateLimits,
         checkpoint: Checkpoint,
         ids: Vec<RememberedId>,
         mut sum: DeltaSum,
         segments: impl IntoIterator<Item = SegmentMeta>,
+        is_needed: &dyn Fn(&str, &Topic) -> bool,
     ) -> Result<Self, DecodeError> {
         sum.cut = checkpoint.cut.map(|cut| cut.index);
         let format = checkpoint
@@ -57,9 +59,15 @@ impl State {
             .map_or_else(Format::default, |(number, limits)| Format { number, limits });
         // Only log format 2 saves the consumers in the checkpoint. In other formats, this list is empty.
         sum.consumers.replay(checkpoint.consumers);
-        let mut topics: Topics =
-            std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
+        let consumed: BTreeSet<_> = sum.consumers.keys().map(|key| key.topic.clone()).collect();
+        let mut topics = Topics::load(
+            || sum.next_topic(),
+            |name, topic| {
+                is_needed(name, topic) || consumed.contains(name) || checkpoint.streams.get(name).is_some()
+            },
+        )?;
         topics.notes_causes = format.at_least(4);
+        topics.creates_compact = format.at_least(HISTORY_FORMAT);
         // Log format 1 did not always save `uncleaned`, so derive it: it is the first entry that retention has not
         // deleted.
         let uncleaned = if format.at_least(2) {
@@ -154,7 +162,7 @@ impl State {
         };
         // In log format 1, every record of a segment uses the time of sealing as its storage time.
         let rounded_ms = (!self.is_format_2()).then_some(self.clock_ms);
-        let (topics, runs) = self.topics.seal(since, rounded_ms);
+        let topics = self.topics.seal(since, rounded_ms);
         let (ids, long_ids) = self.ids.seal();
         let age = (grown.retained_bytes > 0).then_some(RetentionStep {
             last_index: last.index,
@@ -185,9 +193,12 @@ impl State {
                 consumers: Some(self.consumers.take_changes())
                     .filter(|_| self.format.at_least(3))
                     .unwrap_or_default(),
-                topics,
+                topics: topics.changes,
             },
-            tables: grown.tables(runs.into_iter()),
+            contents: SegmentContents {
+                tables: grown.tables(topics.runs.into_iter()),
+                ranges: topics.ranges.into(),
+            },
             ids,
             bytes_after_checkpoint: self.bytes_after_checkpoint(),
             after: self.checkpoint(),

@@ -34,7 +34,9 @@ impl Snapshot {
 
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
-        let mut out = BytesMut::with_capacity(1024 + self.ids.len() * RememberedId::BYTES);
+        let topic_bytes: usize = self.deltas.iter().map(|delta| delta.topics.len()).sum();
+        let mut out =
+            BytesMut::with_capacity((64 << 10) + topic_bytes + self.ids.len() * RememberedId::BYTES);
         let sum = || {
             let mut sum = DeltaSum::default();
             self.deltas.iter().try_for_each(|delta| sum.add(delta.clone()))?;

@@ -14,13 +14,13 @@ mod lookup;
 mod participants;
 mod priorities;
 mod purge;
+mod spans;
 mod walk;
 
 use std::{collections::VecDeque, ops::Range};
 
 use wiber_protocol::settings::TopicPolicy;
 
-pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
     ends::{DeletionCause, DeletionCounts},
@@ -28,24 +28,14 @@ pub(super) use self::{
     purge::{Keys, Purge, WorkBudget},
 };
 use self::{lookup::CopiedRun, participants::Participants};
+pub use self::{
+    lookup::SegmentRange,
+    spans::{Span, SpanSteps},
+};
 use super::{RowTable, extent::Run};
 use crate::{Invariant, invariant::CheckResult};
 
 const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
-
-/// Records with consecutive offsets that have neither a key nor a time to live. Each record is treated as having the
-/// span's average size and the time of its newest record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Span {
-    first: u64,
-    count: u32,
-    /// The total size of the bodies.
-    bytes: u32,
-    /// When the last record was stored, by the replicated clock.
-    clock_ms: u64,
-    /// Identifies the index segment that originally contained the records, by the segment's first log index.
-    segment: u64,
-}
 
 /// The state of one topic.
 #[derive(Clone, Debug, Default)]
@@ -66,8 +56,10 @@ pub struct Topic {
     spans: VecDeque<Span>,
     span_records: u64,
     span_bytes: u64,
+    /// The spans that end at or below this offset have not changed since the topic was saved.
+    saved_spans_end: u64,
     /// Where the topic's records are in the sealed index segments, oldest first. Each segment that holds records of
-    /// this topic has one `SegmentRange`.
+    /// this topic has one `SegmentRange`. Empty if the topic is compact.
     segment_ranges: Vec<SegmentRange>,
     /// Where the topic's records are in the growing index segment, oldest first. Each log entry that holds records of
     /// this topic has one `Run`.
@@ -76,6 +68,8 @@ pub struct Topic {
     participants: Option<Box<Participants>>,
     rare: Option<Box<RareFields>>,
     has_settings: bool,
+    /// Whether the topic has the form of log format 8: it does not list where its old records lie, and merges its spans.
+    is_compact: bool,
     /// Whether the topic has changed since the last index segment was sealed.
     pub(super) is_changed: bool,
 }
@@ -88,7 +82,7 @@ struct RareFields {
     table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
     /// The locations of the copies that log cleaning has made, oldest first. Covers only records that have neither a
-    /// key nor a time to live.
+    /// key nor a time to live. Empty if the topic is compact.
     copied: Vec<CopiedRun>,
     /// The oldest index segment whose spans have changed by [`Topic::cut_out`] since the topic was saved.
     cut_segment: Option<u64>,
@@ -104,17 +98,6 @@ struct RareFields {
     uncounted_ms: Option<i64>,
 }
 
-impl Span {
-    fn end(self) -> u64 {
-        self.first + u64::from(self.count)
-    }
-
-    /// Returns the span's average record size multiplied by `records`.
-    fn bytes_of(self, records: u64) -> u64 {
-        u64::from(self.bytes) * records / u64::from(self.count)
-    }
-}
-
 impl Topic {
     pub(super) fn new(created_index: u64) -> Self {
         Self {
@@ -122,6 +105,24 @@ impl Topic {
             created_index,
             ..Self::default()
         }
+    }
+
+    /// Creates a topic in the form that a log format from 8 on has if `is_compact`, and otherwise in the earlier form.
+    pub(super) fn in_form(created_index: u64, is_compact: bool) -> Self {
+        Self {
+            is_compact,
+            ..Self::new(created_index)
+        }
+    }
+
+    /// Returns false for a topic from before log format 8 that the leader has not converted yet.
+    pub fn is_compact(&self) -> bool {
+        self.is_compact
+    }
+
+    /// Returns whether the topic has nothing but spans, participants and default settings. No timer of its own refers to it.
+    pub(super) fn is_plain(&self) -> bool {
+        self.table().is_none() && self.exists() && self.effective_settings() == DEFAULT_SETTINGS
     }
 
     /// Returns the settings. A topic without settings follows the cluster's `retention`.
@@ -255,6 +256,11 @@ impl Topic {
             .map(|span| span.bytes_of(1))
     }
 
+    /// Returns the size that the record at `offset` counts with after cleaning has copied it, unless that is its own size.
+    pub(super) fn estimated_copy_bytes(&self, offset: u64) -> Option<u64> {
+        self.average_bytes(offset).filter(|_| !self.is_compact)
+    }
+
     /// Returns the spans that end after `offset`.
     fn spans_from(&self, offset: u64) -> impl Iterator<Item = &Span> {
         self.spans
@@ -283,7 +289,12 @@ impl Topic {
         let holds = edges.is_sorted()
             && self.spans.iter().is_sorted_by_key(|span| span.first)
             && (self.span_records, self.span_bytes) == (sum(|span| span.count), sum(|span| span.bytes));
-        Invariant::Spans.require(holds, &[name])?;
+        let has_its_form = if self.is_compact {
+            self.segment_ranges.is_empty() && self.copied_runs().is_empty()
+        } else {
+            self.spans.iter().all(|span| !span.is_merged)
+        };
+        Invariant::Spans.require(holds && has_its_form, &[name])?;
         Invariant::Markers.require(self.has_consistent_participants(), &[name])?;
         Invariant::Table.require(self.table().is_none_or(RowTable::is_consistent), &[name])
     }

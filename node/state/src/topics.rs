@@ -5,18 +5,26 @@
 
 mod changes;
 mod expiry;
+mod omitted;
 pub(crate) mod saving;
 mod summary;
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use wiber_protocol::{
     conversation::MARKERS_TOPIC, job_op::NOTES_TOPIC, pattern::Pattern, people::REMOVALS_TOPIC,
     status::STATUS_TOPICS,
 };
 
-use self::summary::Summary;
 pub use self::summary::Totals;
+use self::{
+    omitted::Omitted,
+    summary::{Deleter, Summary, SummaryRow},
+};
 use crate::{ConversationIndex, Invariant, RowTable, Topic, invariant::CheckResult, trims::RecentTrims};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
@@ -37,6 +45,9 @@ pub struct Topics {
     changed: Vec<Arc<str>>,
     /// Whether a topic remembers why its records were deleted. True from log format 4 on.
     pub(crate) notes_causes: bool,
+    /// Whether new topics are [compact](Topic::is_compact). True from log format 8 on.
+    pub(crate) creates_compact: bool,
+    omitted: Omitted,
     /// The topics that lost records in the current entry. Each value lists the offsets that were deleted from the
     /// middle of the topic. Offsets deleted from the topic's start are not listed.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
@@ -50,7 +61,11 @@ pub struct Topics {
 impl Topics {
     /// Returns a topic, even a deleted one that still remembers its offsets (see [`Topic::exists`]).
     pub fn get(&self, name: &str) -> Option<&Topic> {
-        self.by_name.get(name).map(Box::as_ref)
+        let topic = self.by_name.get(name);
+        if topic.is_none() {
+            self.omitted.note_lookup(name);
+        }
+        topic.map(Box::as_ref)
     }
 
     pub(crate) fn table(&self, name: &str) -> Option<&RowTable> {
@@ -84,7 +99,9 @@ impl Topics {
     /// Returns the number of topics that count towards the cluster's limit. Unlike `listed_count`, this includes the
     /// hidden topics that store the read markers and the removed users.
     pub fn len(&self) -> usize {
-        self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
+        self.by_name.len() + self.omitted.len()
+            - self.summary.deleted.len()
+            - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -93,6 +110,33 @@ impl Topics {
 
     pub fn totals(&self) -> Totals {
         self.summary.totals
+    }
+
+    /// Returns a counter that grows by about the weight of each deleted record. It starts anew when the state is loaded.
+    pub fn deleted_weight(&self) -> u64 {
+        self.summary.deleted_weight
+    }
+
+    /// Returns the topics whose oldest span must be split, because their limits or the cluster's retention apply to it.
+    pub fn needing_split(&self, has_retention: bool) -> impl Iterator<Item = &Arc<str>> {
+        let merged = self.summary.merged.iter();
+        merged
+            .take_while(move |(deleter, _)| has_retention || *deleter == Deleter::OwnLimits)
+            .map(|(_, name)| name)
+    }
+
+    /// Returns the log index at which the cluster's retention would reach more than `count` topics.
+    pub fn retention_index_beyond(&self, count: usize) -> Option<u64> {
+        self.summary.retained.iter().nth(count).map(|(index, _)| *index)
+    }
+
+    /// Returns the omitted topics that this state was asked for. If there are any, the state is wrong.
+    pub fn missed_names(&self) -> BTreeSet<String> {
+        self.omitted.missed()
+    }
+
+    pub(crate) fn is_partial(&self) -> bool {
+        self.omitted.len() > 0
     }
 
     /// Returns the existing topics, sorted by name.
@@ -112,7 +156,7 @@ impl Topics {
     }
 
     /// Like [`Self::starting_at`], but includes the hidden topics.
-    pub(crate) fn all_starting_at<'a>(
+    pub fn all_starting_at<'a>(
         &'a self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
@@ -162,23 +206,40 @@ impl Topics {
                 &of.results,
                 &of.deleted,
                 &of.people,
+                &of.retained,
+                &of.merged,
             )
         });
         Invariant::Totals.require(own == other, &[])
     }
 }
 
-impl FromIterator<(Arc<str>, Topic)> for Topics {
-    fn from_iter<I: IntoIterator<Item = (Arc<str>, Topic)>>(read: I) -> Self {
-        let topics = read.into_iter().map(|(name, mut topic)| {
+impl Topics {
+    /// Collects saved topics. Omits the [plain](Topic::is_plain) ones for which `is_needed` returns false.
+    pub(crate) fn load<E>(
+        mut next: impl FnMut() -> Result<Option<(Arc<str>, Box<Topic>)>, E>,
+        is_needed: impl Fn(&str, &Topic) -> bool,
+    ) -> Result<Self, E> {
+        let mut kept = Vec::new();
+        let mut omitted_hashes = Vec::new();
+        let mut omitted_totals = Totals::default();
+        while let Some((name, mut topic)) = next()? {
             topic.mark_saved();
-            (name, Box::new(topic))
-        });
-        let by_name = topics.collect();
-        Self {
-            summary: Summary::from_topics(&by_name),
-            by_name,
-            ..Self::default()
+            if is_needed(&name, &topic) || !topic.is_plain() || is_hidden(&name) {
+                kept.push((name, topic));
+            } else {
+                omitted_hashes.push(omitted::hash(&name));
+                omitted_totals.replace_share(Totals::default(), SummaryRow::from_topic(&name, &topic).totals);
+            }
         }
+        let by_name = kept.into_iter().collect();
+        let mut summary = Summary::from_topics(&by_name);
+        summary.totals.replace_share(Totals::default(), omitted_totals);
+        Ok(Self {
+            summary,
+            by_name,
+            omitted: Omitted::new(omitted_hashes),
+            ..Self::default()
+        })
     }
 }

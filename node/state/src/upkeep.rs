@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     ids::LogId,
-    upkeep::{Chunk, Policy, Upkeep},
+    upkeep::{Chunk, Policy, SpanSplit, Upkeep},
 };
 
 use crate::{
-    Chunks, Index, Invariant, RetentionSteps, Topic, Topics, mutant, sweeps::work_per_entry,
-    topic::WorkBudget, weight::weight,
+    Chunks, Index, Invariant, RetentionSteps, Topics, mutant, sweeps::work_per_entry, weight::weight,
 };
 
-/// Tracks a change that one log entry makes to every topic. The topics are changed in steps, and the state's lock is
+/// Tracks a change that one log entry makes to many topics. The topics are changed in steps, and the state's lock is
 /// released between steps. The next entry is not applied until all topics are done.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicPass {
@@ -20,7 +19,7 @@ pub(crate) struct TopicPass {
     expired: Option<u64>,
     /// The log is deleted up to this entry.
     cut: Option<u64>,
-    /// The name of the topic that the pass's next step starts with.
+    /// The name of the next topic that must forget the locations up to `cut`.
     next: Arc<str>,
 }
 
@@ -77,9 +76,30 @@ impl UpkeepState {
                 self.add_chunk(log_index, chunk, topics);
             }
             Upkeep::Cut { last_index } => self.cut_log(*last_index, Some(log_index), index),
+            Upkeep::Compact(names) => self.compact(names, topics),
+            Upkeep::Split(splits) => self.split(splits, topics),
             // These steps concern other parts of the state, so `State::begin_entry` applies them.
             Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) => {}
         }
+    }
+
+    fn compact(&self, names: &[Arc<str>], topics: &mut Topics) {
+        for name in names {
+            if topics.creates_compact && topics.get(name).is_some_and(|topic| !topic.is_compact()) {
+                topics.edit(name, 0, |topic| topic.make_compact(self.policy.has_retention()));
+            }
+        }
+    }
+
+    fn split(&mut self, splits: &[SpanSplit], topics: &mut Topics) {
+        for split in splits {
+            let topic = topics.get(&split.topic);
+            if topic.is_some_and(|topic| topic.created_index == split.created_index) {
+                topics.edit(&split.topic, 0, |topic| topic.split_oldest_span(split));
+            }
+        }
+        // Retention may already have passed some of the new spans.
+        self.walk.get_or_insert_default().expired = self.ages.expired_index();
     }
 
     /// Applies a retention entry of log format 1, which deletes the records and their log entries in one step.
@@ -100,26 +120,26 @@ impl UpkeepState {
         is_step
     }
 
-    /// Continues the current walk over all topics (`TopicPass`), if any, by a limited amount of work. Returns true when
-    /// a walk that deletes expired records has finished.
+    /// Continues the current `TopicPass`, if any, by a limited amount of work. Returns true when a pass that deletes
+    /// expired records has finished.
     pub(crate) fn continue_topic_pass(&mut self, topics: &mut Topics) -> bool {
-        let Some(walk) = self.walk.take() else {
+        let Some(walk) = &mut self.walk else {
             return false;
         };
-        let deletes = walk.expired.is_some();
         let mut work = work_per_entry();
-        let change = |topic: &mut Topic| {
-            let is_done = work.try_spend(WorkBudget::SEARCH_COST)
-                && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
-            if let Some(cut) = walk.cut.filter(|_| is_done) {
-                topic.drop_obsolete_locations(cut);
-            }
-            is_done
-        };
-        self.walk = topics
-            .edit_from(&walk.next, change)
-            .map(|next| TopicPass { next, ..walk });
-        deletes && self.walk.is_none()
+        if walk
+            .expired
+            .is_some_and(|last| !topics.expire_some(last, &mut work))
+        {
+            return false;
+        }
+        if let Some(cut) = walk.cut
+            && let Some(next) = topics.drop_obsolete_locations(&walk.next, cut, &mut work)
+        {
+            walk.next = next;
+            return false;
+        }
+        self.walk.take().is_some_and(|walk| walk.expired.is_some())
     }
 
     fn add_chunk(&mut self, log_index: u64, chunk: &Chunk, topics: &mut Topics) {
@@ -129,7 +149,7 @@ impl UpkeepState {
         }
         // Tell each topic that its copied records are now read from this chunk, instead of through their index segment.
         // Skip the records that have a row in the topic's table (*tracked* records), because the address in that row
-        // never changes.
+        // never changes. A compact topic leaves this to the locators.
         for copied in chunk
             .records
             .iter()
@@ -137,7 +157,8 @@ impl UpkeepState {
         {
             let name = &copied.record.topic;
             if topics.get(name).is_some_and(|topic| {
-                topic.is_stored(copied.offset, copied.origin.log_index)
+                !topic.is_compact()
+                    && topic.is_stored(copied.offset, copied.origin.log_index)
                     && topic
                         .table()
                         .is_none_or(|table| table.get(copied.offset).is_none())
@@ -167,7 +188,7 @@ impl UpkeepState {
 fn weight_of(chunk: &Chunk, topics: &Topics) -> u64 {
     let sizes = chunk.records.iter().map(|copied| {
         let topic = topics.get(&copied.record.topic);
-        let in_span = topic.and_then(|topic| topic.average_bytes(copied.offset));
+        let in_span = topic.and_then(|topic| topic.estimated_copy_bytes(copied.offset));
         in_span.unwrap_or(copied.record.stored_bytes() as u64)
     });
     weight(chunk.records.len() as u64, sizes.sum())

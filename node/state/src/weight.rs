@@ -12,13 +12,3 @@ pub(super) fn proportional_bytes(bytes: u64, part: u64, whole: u64) -> u64 {
     let share = (u128::from(bytes) * u128::from(part)).div_ceil(whole.max(1).into());
     u64::try_from(share).map_or(bytes, |share| share.min(bytes))
 }
-
-/// The place in the log where some live records are stored.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogLocation {
-    /// The index of the log entry that first contained the records. Log cleaning may since have copied them to a newer
-    /// entry.
-    Origin(u64),
-    /// The records are in the index segment that begins at this log index.
-    Segment(u64),
-}

@@ -25,7 +25,7 @@ use crate::{
     read::catch_up,
     replica::Replica,
     report::{raft_events, slowness},
-    upkeep::{leader_tasks::Scheduler, locators, retention},
+    upkeep::{full_checkpoints, leader_tasks::Scheduler, locators, retention, spans},
 };
 
 /// The error of a node that cannot open its log or its index.
@@ -178,7 +178,10 @@ impl Broker {
         spawn_until(ended, scrubber::run(files.clone()));
         spawn_until(ended, files.run());
         spawn_until(ended, catch_up::run(replica()));
-        spawn_until(ended, locators::run(replica()));
+        spawn_until(ended, locators::run_scans(replica()));
+        spawn_until(ended, locators::run_merges(replica()));
+        spawn_until(ended, full_checkpoints::run(replica()));
+        spawn_until(ended, spans::run(replica()));
         spawn_until(
             ended,
             hung_disk::watch(

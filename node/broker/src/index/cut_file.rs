@@ -120,7 +120,7 @@ pub(crate) fn read_cut_part(
 }
 
 /// Deletes a file durably, if it exists. Returns whether the file existed.
-fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+pub(super) fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.unlink(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error_with_path(path, "cannot delete", &error)),

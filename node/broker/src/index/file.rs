@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Integers are little-endian. Each section has its own checksum, so that it can be read alone. When a node starts, it
-//! reads the deltas and checkpoints of all segments, and the ids of the newest segments. It reads the tables of a
+//! reads the deltas and checkpoints since the full checkpoint, and the ids of the newest segments. It reads the tables of a
 //! segment only when a reader needs records of that segment.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -28,7 +28,8 @@ use wiber_protocol::{
     ids::LogId,
 };
 use wiber_state::{
-    Checkpoint, Delta, Packer, RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Tables,
+    Checkpoint, Delta, Packer, RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentContents,
+    SegmentMeta, Tables,
 };
 use wiber_storage::{DiskFile, Stamp};
 
@@ -78,8 +79,8 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp, packer: &mut Packer)
     for id in &segment.ids {
         id.put(&mut ids);
     }
-    let tables = segment.tables.bytes();
-    let (entries, rejected, runs) = segment.tables.row_counts();
+    let tables = segment.contents.tables.bytes();
+    let (entries, rejected, runs) = segment.contents.tables.row_counts();
     let sections: [&[u8]; 4] = [&checkpoint, &delta, &ids, tables];
     let size: usize = sections.iter().map(|section| section.len()).sum();
     let mut out = BytesMut::with_capacity(HEADER_BYTES + size);
@@ -210,6 +211,23 @@ impl Header {
             (entries, rejected, runs),
             bytes,
         )?)
+    }
+
+    /// Reads the tables, and takes their topics from the delta.
+    pub(super) fn contents(&self, file: &dyn DiskFile) -> Result<SegmentContents, Damage> {
+        let delta = self.section(file, Section::Delta)?;
+        let delta = match self.version {
+            VERSION_PACKED => Delta::read_packed(delta)?,
+            VERSION_WITH_TOPICS => {
+                let checkpoint = self.section(file, Section::Checkpoint)?;
+                Delta::from_old_segment(&mut self.meta.clone(), checkpoint, delta)?
+            }
+            _ => Delta::read(&mut Reader::new(delta))?,
+        };
+        Ok(SegmentContents {
+            tables: self.tables(file)?,
+            ranges: delta.ranges()?,
+        })
     }
 
     fn section(&self, file: &dyn DiskFile, section: Section) -> Result<Bytes, Damage> {

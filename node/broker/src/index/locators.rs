@@ -1,234 +1,165 @@
-//! A *locator* is a file that lists the position and the checksum of each record in a range of log entries. It lets a
-//! reader load only one topic's records, instead of whole entries that mix many topics.
+//! The *locators* say where in the log each record lies. They are the only way to an old record of a topic in log
+//! format 8, and take almost no memory.
 //!
-//! Locators are a cache: they are not flushed, replicated or backed up, and a read without them is only slower.
-//! `upkeep/locators.rs` writes them, and `read/fetch/page/located.rs` uses them.
+//! Each locator covers a range of log entries, and has their rows sorted by topic and offset (`row.rs`, `sorted.rs`).
+//! New locators are small and stay in memory. `upkeep/locators.rs` makes them from the log, and merges them into ever
+//! larger files, as in a log-structured merge tree (O'Neil and others, 1996). So a search reads a few files at any age.
+//!
+//! Locators are local. They are not replicated or backed up, `apply` never reads them, and a node rebuilds a missing or
+//! damaged one from its log.
 
-mod form;
+mod files;
+mod locator;
+mod merge;
+mod row;
+mod set;
+mod sorted;
 
-use std::{
-    cmp::Reverse,
-    collections::BTreeMap,
-    fmt::Display,
-    io,
-    path::{Path, PathBuf},
-    sync::{Arc, atomic::AtomicBool},
+use std::{cmp::Reverse, ops::Range, sync::Arc};
+
+use tokio::sync::{Notify, watch};
+use wiber_protocol::pattern::Pattern;
+
+pub(super) use self::files::entries_in_name;
+pub(crate) use self::{
+    locator::{AllRows, Coverage, Locator, Surveyed},
+    merge::{Destination, Merge},
+    row::{Row, Spot, TopicKey},
+    set::LocatorSet,
 };
+use super::Index;
 
-use parking_lot::Mutex;
-use wiber_folder::atomic_file::error_with_path;
-use wiber_storage::DiskFile;
+/// A search for a pattern's next record gives up after visiting this many topics.
+const MAX_VISITED_TOPICS: usize = 16_384;
 
-pub(crate) use self::form::{Locator, LocatorDraft, Row, TopicHash};
-use super::{Damage, Index, not_found};
-
-/// The suffix makes a locator file look temporary, so that an older release deletes it at startup after a downgrade.
-/// That release does not maintain locators, so they would become stale when it deletes records.
-const SUFFIX: &str = ".locator.tmp";
-/// Maximum number of locator files that stay open. Beyond it, the smallest one is closed, because it serves the fewest
-/// reads.
-const MAX_OPEN_FILES: usize = 32;
-
-type OpenFile = (Arc<Locator>, Arc<dyn DiskFile>);
-
-/// The headers of the usable locator files. A locator file stores the positions of the records in one or more index
-/// segments, or in part of one if the segment was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
-    by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
-    /// Locked before `by_first_index`.
-    open_files: Mutex<Vec<OpenFile>>,
-    /// Set when a reader needed a locator file for a completed index segment, and there was none. The background task
-    /// that writes these files then runs sooner.
-    pub is_missed: AtomicBool,
+    current: watch::Sender<Arc<LocatorSet>>,
+    /// Notified when somebody waits for entries that have no locator.
+    pub wanted: Notify,
 }
 
 impl Locators {
-    pub(crate) fn covering(&self, log_index: u64) -> Option<Arc<Locator>> {
-        let all = self.by_first_index.lock();
-        let (_, locator) = all.range(..=log_index).next_back()?;
-        (log_index <= locator.last.index).then(|| locator.clone())
+    pub(crate) fn current(&self) -> Arc<LocatorSet> {
+        self.current.borrow().clone()
     }
 
-    fn is_current(&self, locator: &Arc<Locator>) -> bool {
-        self.covering(locator.first_index)
-            .is_some_and(|known| Arc::ptr_eq(&known, locator))
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<LocatorSet>> {
+        self.current.subscribe()
     }
 
-    fn open_file(&self, locator: &Arc<Locator>) -> Option<Arc<dyn DiskFile>> {
-        let files = self.open_files.lock();
-        let (_, file) = files.iter().find(|(of, _)| Arc::ptr_eq(of, locator))?;
-        Some(file.clone())
-    }
-
-    fn keep_open(&self, locator: &Arc<Locator>, file: &Arc<dyn DiskFile>) {
-        let mut files = self.open_files.lock();
-        // Among files of a similar size, the newer ones are read more often.
-        let rank = |of: &Locator| Reverse((of.file_bytes.checked_ilog(4), of.first_index));
-        if let Err(at) = files.binary_search_by_key(&rank(locator), |(of, _)| rank(of))
-            && self.is_current(locator)
-        {
-            files.insert(at, (locator.clone(), file.clone()));
-            files.truncate(MAX_OPEN_FILES);
-        }
-    }
-
-    /// Closes the files of replaced and deleted locators, because an open file keeps its disk space.
-    fn close_outdated(&self) {
-        self.open_files.lock().retain(|(of, _)| self.is_current(of));
-    }
-
-    pub(crate) fn file_bytes(&self) -> u64 {
-        self.by_first_index
-            .lock()
-            .values()
-            .map(|locator| locator.file_bytes)
-            .sum()
+    fn edit<T>(&self, change: impl FnOnce(&mut LocatorSet) -> T) -> T {
+        let mut result = None;
+        // Keep the old set until the lock is released. Dropping it can close a deleted file, which takes long.
+        let mut old = None;
+        self.current.send_modify(|set| {
+            old = Some(set.clone());
+            result = Some(change(Arc::make_mut(set)));
+        });
+        drop(old);
+        result.expect("the change has run")
     }
 }
 
-/// Returns the first log index of the locator with this file name.
-pub(super) fn first_index_in_name(name: &str) -> Option<u64> {
-    name.strip_suffix(SUFFIX)?.split_once('-')?.0.parse().ok()
+/// The records that a reader wants to locate.
+pub(crate) struct WantedRows {
+    pub topic: TopicKey,
+    /// From the entry that created the topic to the last one that wrote to it.
+    pub addresses: Range<u64>,
+    pub offsets: Range<u64>,
+    /// About the most rows that are taken from each locator.
+    pub limit: usize,
+}
+
+/// Rows of one topic, sorted by their last offsets. A record has a row for its original and for each copy.
+pub(crate) struct FoundRows(Vec<Row>);
+
+impl FoundRows {
+    /// Returns the row with the newest copy of the stored record at `offset`.
+    pub(crate) fn containing(&self, offset: u64) -> Option<&Row> {
+        let later = &self.0[self.0.partition_point(|row| row.placed.offsets.end <= offset)..];
+        let first = later.iter().position(|row| row.placed.offsets.start <= offset)?;
+        let containing = later[first..]
+            .iter()
+            .take_while(|row| row.placed.offsets.start <= offset);
+        containing.max_by_key(|row| row.placed.entry)
+    }
 }
 
 impl Index {
-    fn locator_path(&self, locator: &Locator) -> PathBuf {
-        self.dir.join(format!(
-            "{:020}-{}{SUFFIX}",
-            locator.first_index, locator.last.index
-        ))
-    }
-
-    /// Lists the files of locators, each with its first log index, in order.
-    fn locator_files(&self) -> io::Result<Vec<(u64, PathBuf)>> {
-        let names = self
-            .disk
-            .list(&self.dir)
-            .map_err(|e| error_with_path(&self.dir, "cannot list", &e))?;
-        let file = |name: &String| Some((first_index_in_name(name)?, self.dir.join(name)));
-        let mut files: Vec<_> = names.iter().filter_map(file).collect();
-        files.sort_unstable();
-        Ok(files)
-    }
-
-    /// Loads the locator files (caches of record positions), and deletes those that are unusable. A usable file belongs
-    /// to this log, starts at or after the entry `next`, and overlaps no file loaded before.
-    pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
-        for (first_index, path) in self.locator_files()? {
-            match (first_index >= next).then(|| self.read_locator(&path)) {
-                Some(Ok(locator)) => {
-                    next = locator.last.index + 1;
-                    self.locators
-                        .by_first_index
-                        .lock()
-                        .insert(first_index, locator.into());
-                    continue;
+    /// Returns rows of the first wanted offsets. If `set` has the row of the very first one, it is among them. Blocks.
+    pub(crate) fn find_rows(&self, set: &LocatorSet, wanted: &WantedRows) -> FoundRows {
+        let mut rows = Vec::new();
+        let newest_first = set.starting_at(wanted.addresses.start).iter().rev();
+        for locator in newest_first.chain(&set.damaged) {
+            if locator.entries().start >= wanted.addresses.end && !locator.coverage.has_copies {
+                continue;
+            }
+            match locator.rows(&wanted.topic, &wanted.offsets, wanted.limit) {
+                Ok(found) => {
+                    let has_first = found
+                        .iter()
+                        .any(|row| row.placed.offsets.contains(&wanted.offsets.start));
+                    rows.extend(found);
+                    if has_first {
+                        break;
+                    }
                 }
-                Some(Err(damage)) => log_locator_damage(&path, &damage),
-                None => {}
+                Err(damage) => self.report_damaged_locator(locator, &damage),
             }
-            self.unlink_locator(&path)?;
         }
-        Ok(())
+        rows.sort_by_key(|row| (row.placed.offsets.end, Reverse(row.placed.entry)));
+        FoundRows(rows)
     }
 
-    fn read_locator(&self, path: &Path) -> Result<Locator, Damage> {
-        let locator = Locator::read(&*self.disk.open(path)?)?;
-        if self.locator_path(&locator) != path || self.log.hash_at(locator.last)? != locator.log_hash {
-            return Err(io::Error::other("it describes other log entries").into());
-        }
-        Ok(locator)
-    }
-
-    /// Writes a locator file, which indexes the records in a range of log entries. Replaces the existing files that
-    /// start within that range. Fails with `NotFound` if the entries have been deleted from the log meanwhile.
-    pub(crate) fn save_locator(&self, draft: LocatorDraft) -> io::Result<()> {
-        let (locator, bytes) = draft.encode();
-        let written = self.writing.lock();
-        if written.cut >= Some(locator.first_index) {
-            return Err(not_found(format!("log entry {} is deleted", locator.first_index)));
-        }
-        let path = self.locator_path(&locator);
-        self.unlink_locator(&path)?;
-        if let Err(error) = self.disk.create(&path).and_then(|file| file.write_at(&bytes, 0)) {
-            self.unlink_locator(&path)?;
-            return Err(error_with_path(&path, "cannot write", &error));
-        }
-        let mut all = self.locators.by_first_index.lock();
-        let replaced: Vec<_> = all
-            .extract_if(locator.first_index..=locator.last.index, |_, _| true)
-            .collect();
-        all.insert(locator.first_index, locator.into());
-        drop(all);
-        self.locators.close_outdated();
-        replaced
-            .iter()
-            .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
-    }
-
-    /// Looks up where the log stores a topic's records, from `offset` on. Reads only one section of the locator file,
-    /// so it may not find them all. Blocks on disk I/O.
-    pub(crate) fn locate(
+    /// Returns the offset of the first record that was written to `topic` in `entries`, or `Ok(None)` if there is none.
+    /// Fails if the locators cannot tell. Blocks.
+    pub(crate) fn first_offset_in(
         &self,
-        locator: &Arc<Locator>,
-        topic: TopicHash,
-        offset: u64,
-    ) -> Result<Vec<Row>, Damage> {
-        if locator.is_empty() {
-            return Ok(Vec::new());
-        }
-        if let Some(file) = self.locators.open_file(locator) {
-            return locator.rows(&*file, topic, offset);
-        }
-        let file = self.disk.open(&self.locator_path(locator))?;
-        self.locators.keep_open(locator, &file);
-        locator.rows(&*file, topic, offset)
-    }
-
-    /// Deletes a locator after a read that used it has failed, so that the locator is rebuilt. Does nothing if the
-    /// locator was replaced or deleted during the read.
-    pub(crate) fn discard_locator(&self, locator: &Arc<Locator>, damage: &Damage) {
-        let mut all = self.locators.by_first_index.lock();
-        if all
-            .get(&locator.first_index)
-            .is_some_and(|known| Arc::ptr_eq(known, locator))
-        {
-            all.remove(&locator.first_index);
-            drop(all);
-            self.locators.close_outdated();
-            let path = self.locator_path(locator);
-            log_locator_damage(&path, damage);
-            if let Err(error) = self.unlink_locator(&path) {
-                tracing::warn!(target: "storage", "{error}");
+        topic: &TopicKey,
+        entries: Range<u64>,
+    ) -> Result<Option<u64>, Unlocated> {
+        let set = self.locators.current();
+        let gap = set.gaps(entries.clone()).first().map(|gap| gap.start);
+        for locator in set.overlapping(entries.start..gap.unwrap_or(entries.end)) {
+            match locator.row_since(topic, entries.start) {
+                Ok(Some(row)) => return Ok(Some(row.placed.offsets.start)),
+                Ok(None) => {}
+                Err(damage) => {
+                    self.report_damaged_locator(locator, &damage);
+                    return Err(Unlocated);
+                }
             }
         }
+        gap.map_or(Ok(None), |_| Err(Unlocated))
     }
 
-    /// Deletes the locator files (caches of record positions) whose first log entry is at or before `log_index`.
-    /// Returns whether there were any.
-    pub(crate) fn delete_locators(&self, log_index: u64) -> io::Result<bool> {
-        self.locators
-            .by_first_index
-            .lock()
-            .retain(|first, _| *first > log_index);
-        self.locators.close_outdated();
-        let mut files = self.locator_files()?;
-        files.retain(|(first, _)| *first <= log_index);
-        files.iter().try_for_each(|(_, path)| self.unlink_locator(path))?;
-        Ok(!files.is_empty())
-    }
-
-    fn unlink_locator(&self, path: &Path) -> io::Result<()> {
-        match self.disk.unlink(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error_with_path(path, "cannot delete", &error))
+    /// Returns an address from `from` on before which no topic that matches `pattern` has a record. All records with such
+    /// an address must lie in `entries`, as originals or as copies. `set` must cover those entries. Blocks.
+    pub(crate) fn next_address(
+        &self,
+        set: &LocatorSet,
+        pattern: &Pattern,
+        from: u64,
+        entries: Range<u64>,
+    ) -> u64 {
+        let mut next = entries.end.max(from);
+        let mut budget = MAX_VISITED_TOPICS;
+        for locator in set.overlapping(entries) {
+            if next > from && (locator.entries().start < next || locator.coverage.has_copies) {
+                next = next.min(
+                    locator
+                        .next_address(pattern, from, &mut budget)
+                        .unwrap_or_else(|damage| {
+                            self.report_damaged_locator(locator, &damage);
+                            from
+                        }),
+                );
             }
-            _ => Ok(()),
         }
+        next
     }
 }
 
-fn log_locator_damage(path: &Path, damage: &impl Display) {
-    tracing::info!(target: "storage", "rebuilding the locator {} from the log: {damage}", path.display());
-}
+/// The error of a search in entries that have no locator yet.
+pub(crate) struct Unlocated;

@@ -17,8 +17,10 @@ use wiber_state::{
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{
-    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid_data_error, is_lost_snapshot,
-    locators, remembered_ids, segment_file_name,
+    Damage, Index, SegmentCache, SnapshotOnDisk,
+    cut_file::{MAX_SPARE_BYTES, remove},
+    file, invalid_data_error, is_lost_snapshot, locators, segment_file_name,
+    sum::Sum,
 };
 
 /// The opened index and the restored state.
@@ -62,7 +64,7 @@ pub(crate) fn open(
         .map_err(|e| error_with_path(&dir, "cannot list", &e))?
     {
         let path = dir.join(&name);
-        if locators::first_index_in_name(&name).is_none()
+        if locators::entries_in_name(&name).is_none()
             && path.extension().is_some_and(|of| of == TEMPORARY_EXTENSION)
         {
             disk.unlink(&path)
@@ -89,7 +91,9 @@ pub(crate) fn open(
         checkpoint_bytes: 0.into(),
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
-        cached: Mutex::new(Vec::new()),
+        cached_tables: SegmentCache::new(),
+        cached_contents: SegmentCache::new(),
+        start_cost: Mutex::default(),
         locators: locators::Locators::default(),
     };
     let snapshot = match index.open_cut() {
@@ -133,31 +137,28 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Restores the state from the snapshot `cut`, and then from the index segments that follow it without a gap.
+    /// Restores the state from the full checkpoint or the snapshot `cut`, and then from the index segments that follow it without a gap.
     /// Deletes all other segment files. For each file that was damaged or reached beyond the log's end, adds a message
     /// to `dropped`.
     fn restore(&self, cut: Snapshot, dropped: &mut Vec<String>) -> io::Result<State> {
-        let Snapshot {
-            checkpoint,
-            ids,
-            deltas,
-        } = cut;
-        let (mut next, mut clock_ms) = (
-            checkpoint.applied.map_or(0, |cut| cut.index + 1),
-            checkpoint.clock_ms,
-        );
-        let mut saved = SavedState::new(checkpoint, deltas, SumPurpose::State).map_err(invalid_data_error)?;
-        let (mut metas, mut useless) = (Vec::new(), Vec::new());
+        let first_index = cut.checkpoint.applied.map_or(0, |at| at.index + 1);
+        let mut sum = self.begin_sum(cut)?;
+        let covered = first_index..sum.next_index;
+        let mut useless = Vec::new();
         let last_entry = self.log.last().map(|(_, index)| index);
-        for first in self.saved_segments()? {
+        for first in self
+            .saved_segments()?
+            .into_iter()
+            .filter(|first| !covered.contains(first))
+        {
+            let next = sum.next_index;
             let path = self.dir.join(segment_file_name(first));
             // Use only the segment that begins at `next`. Any other segment is either obsolete, because retention has
             // deleted its entries, or comes after a gap.
-            match (first == next).then(|| self.read_segment_changes(&path, first, &saved)) {
+            match (first == next).then(|| self.read_segment_changes(&path, first, &sum.saved)) {
                 Some(Ok((meta, changes))) if Some(meta.last.index) <= last_entry => {
-                    saved.add(changes).map_err(invalid_data_error)?;
-                    (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
-                    metas.push(meta);
+                    (self.start_cost.lock()).add_segment(meta.last.index, changes.repeated_bytes());
+                    sum.add(meta, changes)?;
                     continue;
                 }
                 Some(Ok(_)) => dropped.push(format!(
@@ -177,18 +178,21 @@ impl Index {
             }
             useless.push(first);
         }
-        self.remove(useless.into_iter(), false)?;
-        let firsts: Vec<u64> = metas.iter().map(|meta| meta.first_index).collect();
-        let ids = remembered_ids(
-            self.limits.window,
-            clock_ms,
-            &firsts,
-            |segment| self.ids_of(segment),
-            ids,
-        )?;
-        saved
-            .into_state(self.limits, ids, metas)
-            .map_err(invalid_data_error)
+        self.remove(useless.into_iter())?;
+        sum.add_ids(self.limits.window, |first| {
+            self.read_or_rebuild(first, file::Header::ids)
+        })?;
+        (sum.saved.into_state(self.limits, sum.ids, sum.segments)).map_err(invalid_data_error)
+    }
+
+    fn begin_sum(&self, cut: Snapshot) -> io::Result<Sum> {
+        let end = self.log.last().map_or(0, |(_, index)| index + 1);
+        if let Some(sum) = self.sum_from_full_checkpoint(end, SumPurpose::State)? {
+            self.start_cost.lock().covered = Some(sum.next_index - 1);
+            return Ok(sum);
+        }
+        remove(&*self.disk, &self.full_checkpoint_path())?;
+        Sum::from_snapshot(cut, SumPurpose::State)
     }
 
     fn read_segment_changes(

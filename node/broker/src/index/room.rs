@@ -18,8 +18,9 @@ use wiber_storage::{BLOCK_BYTES, ReserveLoan};
 
 use super::{Index, SnapshotOnDisk};
 
-/// The node stops applying log entries while the queue of the [`super::IndexWriter`] has more items than this. On a
-/// full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
+/// The node stops applying log entries while the queue of the [`super::IndexWriter`] has more items than this, unless
+/// they take less memory than half of a full segment's entries. So the many small segments of a chat can wait for a cut.
+/// On a full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
 const MAX_QUEUED_INDEX_WRITES: usize = 4;
 
 /// On a full disk, the node stops applying log entries once its unsaved index segments take more bytes of memory than
@@ -172,6 +173,7 @@ impl Index {
     /// Returns whether the node may apply more log entries now. If not, it must wait for the index writer.
     pub(crate) fn may_apply_more(&self, state: &State) -> bool {
         state.index.jobs().0 <= MAX_QUEUED_INDEX_WRITES
+            || unsaved_bytes(state) as u64 <= self.limits.segment_bytes / 2
             || self.is_disk_full.load(Relaxed) && unsaved_bytes(state) <= MAX_UNSAVED_BYTES
     }
 }

@@ -79,7 +79,7 @@ impl Index {
 
     /// Reads a file from the disk, bypassing the page cache, and returns `(checksum, size)`. Both exclude the last four
     /// bytes, which hold the stored checksum.
-    fn checksum_of(&self, path: &Path) -> io::Result<(u32, u64)> {
+    pub(super) fn checksum_of(&self, path: &Path) -> io::Result<(u32, u64)> {
         let file = self.disk.open(path)?;
         file.forget_all_cached()?;
         let (size, mut checksum) = (file.size_bytes()?.saturating_sub(4), 0);

@@ -21,7 +21,8 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 use wiber_state::{
-    Change, Committed, FoundEntries, IndexFileJob, State, StateLimits, WindowLimits, decode_topic_records,
+    Change, Committed, FoundEntries, IndexFileJob, Snapshot, State, StateLimits, WindowLimits,
+    decode_topic_records,
 };
 use wiber_storage::{LogOptions, NoObserver, StoredEntry, Writer};
 
@@ -195,6 +196,7 @@ impl Node {
                         .expect("the tables can be read");
                     tables.positions(segment_range.runs, segment_range.base_offset, next, 3)
                 }
+                FoundEntries::Unlisted => unreachable!("only the tests of cleaning reach log format 8"),
             };
             if positions.is_empty() {
                 return records;

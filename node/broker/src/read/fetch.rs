@@ -3,7 +3,7 @@
 //! Log cleaning copies still-needed records from old entries into new ones (*chunks*). Such a record is read from its
 //! chunk.
 //!
-//! If a *locator*, a file of record positions, lists a record, only that record's bytes are read, not its whole entry.
+//! The *locators* (`index/locators.rs`) find the older records. Where they know a record's own bytes, only those are read.
 //!
 //! Entries in memory are read directly. Files are read on the blocking pool.
 
@@ -22,7 +22,7 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use wiber_protocol::{codec::DecodeError, entry::Entry};
 use wiber_state::{
     Committed, Position, Query, Selection, Start, State, decode_accepted_records, decode_topic_records,
@@ -63,8 +63,10 @@ pub enum FetchError {
     /// and the readable records begin after `start`.
     #[error("these records are deleted; {start} to {end} can be read")]
     OutOfRange { start: u64, end: u64 },
-    /// The node does not have all of its records yet. See [`State::is_readable`].
-    #[error("this node is still receiving older records from the leader; try again or use another node")]
+    /// The node does not have all of its records yet (see [`State::is_readable`]), or is rebuilding their locators.
+    #[error(
+        "this node is still receiving older records from the leader, or indexing them; try again or use another node"
+    )]
     Incomplete,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -190,6 +192,7 @@ impl Replica {
         // that client the next record.
         tokio::task::yield_now().await;
         let (mut turn, mut has_waited) = (None, false);
+        let mut deadline = None;
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.await_complete_state().await?;
@@ -215,6 +218,17 @@ impl Replica {
                 (read, page) = cold.await?;
             }
             drop(turn.take());
+            if let Some(entries) = page
+                .unlocated
+                .take()
+                .filter(|_| page.is_next_stored(&self.state.read()))
+            {
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + SNAPSHOT_TIMEOUT);
+                if Instant::now() < deadline && Box::pin(self.await_locators(entries, deadline)).await {
+                    continue;
+                }
+                return Err(FetchError::Incomplete);
+            }
             if read.is_ok() && page.unread.next_offset() == next {
                 if !page.is_next_stored(&self.state.read()) {
                     break;

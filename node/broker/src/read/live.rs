@@ -9,7 +9,9 @@ use wiber_protocol::{
     record::Origin,
     upkeep::{Copied, Upkeep},
 };
-use wiber_state::{Change, ChunkPlace, Committed, EntryNote, EntryNoteLookup, State, Tables, next_lamport};
+use wiber_state::{
+    Change, ChunkPlace, Committed, EntryNote, EntryNoteLookup, SegmentContents, State, next_lamport,
+};
 use wiber_storage::{Log, StoredEntry};
 
 use crate::{index::Index, replica::Replica};
@@ -79,11 +81,11 @@ impl LiveReader {
     /// Looks up the data from which the record offsets of the log entry `log_index` are computed. The entry must be
     /// applied. Also returns the state, still locked.
     ///
-    /// `tables` caches an index file. It is filled if it is `None` and the lookup needs the file.
+    /// `contents` caches an index file. It is filled if it is `None` and the lookup needs the file.
     pub(crate) fn entry_note(
         &self,
         log_index: u64,
-        tables: &mut Option<Tables>,
+        contents: &mut Option<SegmentContents>,
     ) -> io::Result<(RwLockReadGuard<'_, State>, EntryNote)> {
         // Look up the entry in the index. If that needs an index file, release the state's lock to read the file. Then
         // repeat the lookup, because the state may have changed meanwhile.
@@ -92,13 +94,13 @@ impl LiveReader {
             if log_index < state.index.first_index() {
                 return Err(entry_deleted_error(log_index));
             }
-            match (state.entry_note(log_index), &*tables) {
+            match (state.entry_note(log_index), &*contents) {
                 (EntryNoteLookup::IndexSegment(segment), None) => {
                     drop(state);
-                    *tables = Some(self.index.tables_of(segment)?);
+                    *contents = Some(self.index.contents_of(segment)?);
                 }
-                (EntryNoteLookup::IndexSegment(_), Some(tables)) => {
-                    break (state, tables.entry_note(log_index));
+                (EntryNoteLookup::IndexSegment(_), Some(contents)) => {
+                    break (state, contents.tables.entry_note(log_index));
                 }
                 (EntryNoteLookup::Here(note), _) => break (state, Some(note)),
                 (EntryNoteLookup::Beyond { .. }, _) => break (state, None),
@@ -118,8 +120,8 @@ impl LiveReader {
             return Ok(Vec::new());
         };
         let log_index = entry.log_id.index;
-        let mut tables = None;
-        let (state, note) = self.entry_note(log_index, &mut tables)?;
+        let mut contents = None;
+        let (state, note) = self.entry_note(log_index, &mut contents)?;
         let (mut lamport, mut next_offsets, mut live) = (note.lamport_before, BTreeMap::new(), Vec::new());
         for (ordinal, record) in (0_u32..).zip(batch.records) {
             let origin = Origin { log_index, ordinal };
@@ -133,7 +135,7 @@ impl LiveReader {
                 lamport = next_lamport(lamport, copied.record.lamport);
                 let next = next_offsets.entry(copied.record.topic.clone());
                 let next =
-                    next.or_insert_with_key(|topic| state.base_offset(topic, log_index, tables.as_ref()));
+                    next.or_insert_with_key(|topic| state.base_offset(topic, log_index, contents.as_ref()));
                 let Some(next) = next else { continue };
                 (copied.offset, copied.record.lamport) = (*next, lamport);
                 *next += 1;

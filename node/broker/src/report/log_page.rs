@@ -190,6 +190,17 @@ fn describe_upkeep(upkeep: Upkeep, summary: &mut EntrySummary) -> (&'static str,
             "expire",
             Some(format!("retention deletes records up to entry {last_index}")),
         ),
+        Upkeep::Compact(topics) => (
+            "limits",
+            Some(format!("converts {} topics to log format 8", topics.len())),
+        ),
+        Upkeep::Split(splits) => (
+            "expire",
+            Some(format!(
+                "dates the oldest records of {} topics, for their limits",
+                splits.len()
+            )),
+        ),
         Upkeep::Gap(_) => (
             "expire",
             Some("counts the time since the restored backup".to_owned()),

@@ -10,6 +10,7 @@
 mod copy;
 mod erasure;
 mod plan;
+pub(crate) mod survey;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -18,8 +19,9 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
-use wiber_state::{LogUsage, UsageSurvey};
+use wiber_state::LogUsage;
 
+use self::survey::{Scope, survey};
 use super::disk_space::members::{self, CleaningPressure};
 use crate::{
     platform::runtime,
@@ -59,14 +61,17 @@ enum Interrupted {
     Io(#[from] std::io::Error),
 }
 
-/// The inputs of a survey, which counts the live and dead bytes of each index segment. A survey visits every topic, so
-/// it is repeated only when one of these inputs changes.
+/// The inputs of a survey, which counts the live and dead bytes of each index segment. It is repeated only
+/// when one of these inputs changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SurveyInputs {
     segments: usize,
     expired: Option<u64>,
     unerased: Option<u64>,
     pressure: CleaningPressure,
+    is_located: bool,
+    /// Counts all deletions, but only while a disk is nearly full. `dead` can miss the deletion of a few large records.
+    deleted_weight: Option<u64>,
     /// The size of the deleted records still on disk, in coarse units. This way, a small change does not trigger a new
     /// scan for space to free.
     ///
@@ -81,6 +86,7 @@ impl SurveyInputs {
     /// Reads the current survey inputs from `replica`. Returns `None` if there is certainly nothing to clean.
     fn from_replica(replica: &Replica) -> Option<Self> {
         let (pressure, unerased) = (members::pressure(replica), replica.running_erasure_end());
+        let is_located = replica.are_segments_located();
         let state = replica.state.read();
         let unit = if pressure.is_high {
             replica.disk_space.min_cleaning_gain_bytes()
@@ -92,6 +98,8 @@ impl SurveyInputs {
             unerased,
             expired: state.upkeep.ages.expired.map(|age| age.last_index),
             pressure,
+            is_located,
+            deleted_weight: pressure.is_high.then(|| state.topics.deleted_weight()),
             dead: state.usage().dead_bytes.div_ceil(unit.max(1)),
             unsealed: (pressure.is_starved).then(|| state.index.unsealed_bytes() / unit.max(1)),
         };
@@ -151,12 +159,22 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     loop {
         let began = Instant::now();
         let (unerased, pressure) = (replica.running_erasure_end(), members::pressure(replica));
-        let mut survey = UsageSurvey::new(&replica.state.read());
-        while survey.step(&replica.state.read()) {
-            tokio::task::yield_now().await;
-        }
         let snapshot_bytes = replica.state.read().delta_bytes();
-        let segments = survey.finish();
+        let is_exact = pressure.is_high || pressure.is_starved || pressure.cut.is_some();
+        let max_live_bytes = if is_exact {
+            Some(u64::MAX)
+        } else {
+            let dead_bytes = replica.state.read().usage().dead_bytes;
+            plan::max_useful_live_bytes(dead_bytes, snapshot_bytes, unerased.is_some())
+        };
+        let segments = survey(
+            replica,
+            Scope {
+                max_live_bytes,
+                is_exact,
+            },
+        )
+        .await?;
         // How long to pause if there is nothing to clean. The longer the scan above took, the longer the pause, so that
         // scanning takes only a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);

@@ -146,6 +146,11 @@ impl DiskSpace {
         room_bytes < 64 * self.log.reserve_bytes()
     }
 
+    /// Returns whether the disk can take an optional file of this size, and then still has as much room for messages.
+    pub(super) fn has_room_for_file(&self, bytes: u64) -> bool {
+        self.log.has_disk_space() && self.report().room_bytes() >= 2 * bytes + self.log.reserve_bytes()
+    }
+
     /// Returns the maximum size of a log file while some member's disk space is scarce. Returns `None` if every member
     /// has plenty of space.
     fn log_file_size_limit(&self) -> Option<u64> {

@@ -1,216 +1,253 @@
-//! Writes the missing locators on every node. A locator is a file with the position of each record in a run of log
-//! entries (`index/locators.rs`). The task uses only the time and the disk space that publishing does not need.
+//! Keeps the locators (`index/locators.rs`) complete and few, on every node.
 //!
-//! An index segment ends early when thousands of topics have changed. In a large chat, each message of a conversation
-//! therefore lies in another small segment. Such segments share a locator, so that one lookup finds many messages.
+//! One task scans the entries that have no locator, and saves the results. Another task merges files, which can take
+//! minutes. While the disk lacks room, new locators stay in memory, and files are not merged.
 
+mod plan;
 mod scan;
 
-use std::{
-    collections::BTreeSet,
-    io,
-    ops::RangeInclusive,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
+use std::{io, ops::Range, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use wiber_folder::atomic_file::is_disk_full;
+
+use self::plan::{Candidate, Planner};
+pub(crate) use self::scan::locate;
+use crate::{
+    index::{Destination, Locator, Merge},
+    platform::runtime,
+    replica::Replica,
 };
 
-use tokio::time::{Instant, sleep};
-use wiber_state::State;
-
-use self::scan::{DENSE_BYTES, Scan};
-use crate::{platform::runtime, replica::Replica};
-
 const PERIOD: Duration = Duration::from_secs(1);
-const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
-/// Maximum number of files of record positions (locators) for the newest, unfinished index segment. Once the segment is
-/// complete, a single file replaces them.
-const MAX_LOCATORS_PER_SEGMENT: u64 = 128;
-/// A node is busy while it applies more entries and records than this in a [`WINDOW`].
-const BUSY_COUNT: u32 = 50;
-const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the task pauses after each step of its work. The pause is the step's duration multiplied by this
-/// factor, or by `PAUSE_FACTOR_WHEN_NEEDED` if readers need a file that is not written yet.
-const PAUSE_PER_WORK: u32 = 100;
-const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
+/// While the log grows fast, it is scanned this often, so that the entries are still in memory.
+const BUSY_PERIOD: Duration = Duration::from_millis(100);
+/// An entry that cannot be read, or a file that cannot be written, is tried again after this long.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Unless somebody waits for them, the newest entries are scanned when they have 1/`MIN_SCAN_SHARE` of a full index
+/// segment's size. One scan reads about 1/`MAX_SCAN_SHARE` of that size at most.
+const MIN_SCAN_SHARE: u64 = 128;
+const MAX_SCAN_SHARE: u64 = 8;
 
-/// Writes the missing locators, the files that give each record's position in the log. Runs forever.
-pub(crate) async fn run(replica: Arc<Replica>) {
-    let (mut released_bytes, mut is_reported) = (0, false);
-    let mut pace = LoadMeter::new(&replica);
-    // The locators (index files) that could not be written, each identified by its first and last log index. They
-    // are retried only when no other locator is left to write.
-    let mut failed = BTreeSet::new();
-    loop {
-        // Write new locator files only if there is ample room for twice `released_bytes`, the size of those deleted
-        // earlier to free space. Otherwise the same files would be written and deleted again and again.
-        let done = if !has_room(&replica, 2 * released_bytes) {
-            replica.await_period(PERIOD).await;
-            release_if_scarce(&replica)
-                .await
-                .map(|bytes| released_bytes += bytes)
-        } else if let Some(entries) = next_entries(&replica, &failed) {
-            released_bytes = 0;
-            let range = (*entries.start(), *entries.end());
-            let written = write(&replica, entries, &mut pace).await;
-            failed.extend(written.is_err().then_some(range));
-            written
-        } else {
-            is_reported &= !failed.is_empty();
-            failed.clear();
-            replica.await_period(PERIOD).await;
-            Ok(())
-        };
-        if let Err(error) = done {
-            if !std::mem::replace(&mut is_reported, true) {
-                tracing::warn!(target: "storage", "cannot update the locators, so reading history is slower until a later attempt succeeds: {error}");
+impl Replica {
+    /// Waits until `entries` have locators, or until the deadline. Returns false at the deadline.
+    pub(crate) async fn await_locators(&self, entries: Range<u64>, deadline: Instant) -> bool {
+        let mut changes = self.index.locators.watch();
+        loop {
+            let first_index = self.state.read().index.first_index().max(entries.start);
+            if changes
+                .borrow_and_update()
+                .gaps(first_index..entries.end)
+                .is_empty()
+            {
+                return true;
+            } else if Instant::now() >= deadline {
+                return false;
             }
-            sleep(PAUSE_AFTER_ERROR).await;
+            self.index.locators.wanted.notify_one();
+            // The entries may not be flushed yet, so ask again soon.
+            drop(timeout_at(deadline.min(Instant::now() + BUSY_PERIOD), changes.changed()).await);
         }
+    }
+
+    /// Returns whether all sealed index segments have locators.
+    pub(crate) fn are_segments_located(&self) -> bool {
+        let state = self.state.read();
+        let sealed = state.index.first_index()..state.index.sealed_end();
+        self.index.locators.current().gaps(sealed).is_empty()
     }
 }
 
-/// Returns whether there would still be plenty of disk space after using another `bytes`.
-fn has_room(replica: &Replica, bytes: u64) -> bool {
-    let space = &replica.disk_space;
-    space.log.has_disk_space() && !space.is_scarce(space.report().room_bytes().saturating_sub(bytes))
+/// Remembers a task's last failure, to pause the task's attempts and to log a lasting failure only once.
+#[derive(Default)]
+struct Failures {
+    last: Option<Instant>,
 }
 
-/// If disk space is scarce, deletes all locators (files of record positions, which can be rebuilt) to make room for
-/// messages. Returns the freed bytes.
-async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
-    let (index, bytes) = (replica.index.clone(), replica.index.locators.file_bytes());
-    if bytes == 0 || has_room(replica, 0) {
-        return Ok(0);
+impl Failures {
+    fn is_recent(&self) -> bool {
+        self.last.is_some_and(|at| at.elapsed() < RETRY_PAUSE)
     }
-    tracing::info!(target: "storage", "disk space is scarce: deleting the locators, so reading history is slower until space is free");
-    runtime::blocking(move || index.delete_locators(u64::MAX)).await??;
-    Ok(bytes)
-}
 
-/// Returns the range of log entries that the next locator (a file of record positions) should cover.
-///
-/// Sealed index segments come first. If they need nothing, picks the entries of the growing segment that are not covered
-/// yet.
-fn next_entries(replica: &Replica, failed: &BTreeSet<(u64, u64)>) -> Option<RangeInclusive<u64>> {
-    let (log, locators) = (replica.log.log(), &replica.index.locators);
-    let (flushed, state) = (log.flushed_index()?, replica.state.read());
-    let segment_bytes = state.limits.segment_bytes;
-    // Write no index of record positions (locator) while the state is incomplete. Also skip it if the log has only a
-    // few topics. It would be almost empty, because it omits every topic with more than `DENSE_BYTES` in a segment.
-    if !state.is_readable() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
-        return None;
+    fn note(&mut self, error: &io::Error) {
+        let is_repeated = self.last.is_some_and(|at| at.elapsed() < 3 * RETRY_PAUSE);
+        if !is_repeated && !is_disk_full(error) {
+            tracing::warn!(target: "storage", "cannot update the locators; the node tries again in a few seconds: {error}");
+        }
+        self.last = Some(Instant::now());
     }
-    let last = state.applied?.index.min(flushed);
-    let lacking = next_segments(replica, &state, |range| {
-        range.1 <= last && !failed.contains(&range)
-    });
-    let sealed = state.index.segments().last();
-    let mut next = sealed.map_or(state.index.first_index(), |meta| meta.last.index + 1);
-    drop(state);
-    lacking.or_else(|| {
-        while let Some(locator) = locators.covering(next) {
-            next = locator.last.index + 1;
-        }
-        let bytes = log.bytes_before(last + 1).saturating_sub(log.bytes_before(next));
-        let has_failed = failed.iter().any(|(first, _)| *first == next);
-        (next <= last && !has_failed && bytes >= segment_bytes / MAX_LOCATORS_PER_SEGMENT)
-            .then_some(next..=last)
-    })
 }
 
-/// Returns the entries of the newest sealed segment without a locator, or of the newest run of small segments that
-/// together have the size of a full one. `is_possible` gets the first and the last log index of each candidate.
-fn next_segments(
-    replica: &Replica,
-    state: &State,
-    is_possible: impl Fn((u64, u64)) -> bool,
-) -> Option<RangeInclusive<u64>> {
-    let full_bytes = state.limits.segment_bytes;
-    // A cut deletes a shared locator with its first segment. So the oldest segments of a log that is being cut share none.
-    // Otherwise, every cut would make the node scan them all again.
-    let mut unshared_bytes = if state.upkeep.cut.is_some() { full_bytes } else { 0 };
-    let (mut lacking, mut run, mut covered_end) = (None, None, 0);
-    for meta in state.index.segments() {
-        let (first, last) = (meta.first_index, meta.last.index);
-        let may_share = unshared_bytes == 0 && meta.bytes < full_bytes / 2;
-        unshared_bytes = unshared_bytes.saturating_sub(meta.bytes);
-        if first < covered_end {
-            continue;
-        }
-        let locator = replica.index.locators.covering(first);
-        covered_end = locator.map_or(0, |locator| locator.last.index + 1);
-        if covered_end <= last && is_possible((first, last)) {
-            lacking = Some(first..=last);
-        }
-        let (run_first, run_bytes) = run.take().unwrap_or((first, 0));
-        if !may_share || covered_end > last + 1 {
-            continue;
-        }
-        if run_bytes + meta.bytes < full_bytes {
-            run = Some((run_first, run_bytes + meta.bytes));
-        } else if is_possible((run_first, last)) {
-            lacking = Some(run_first..=last);
-        }
-    }
-    lacking
-}
-
-async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut LoadMeter) -> io::Result<()> {
-    let (reader, first) = (replica.live_reader(), *entries.start());
-    let mut next = runtime::blocking(move || Scan::new(reader, entries).map(Some)).await?;
+/// Makes the missing locators. Runs forever.
+pub(crate) async fn run_scans(replica: Arc<Replica>) {
+    // The entries that could not be read. They wait, so that they do not block the others.
+    let mut unreadable: Vec<Range<u64>> = Vec::new();
+    let mut read_failures = Failures::default();
+    let mut write_failures = Failures::default();
+    let mut is_wanted = false;
     loop {
-        let scan = match next {
-            Ok(Some(scan)) if has_room(replica, 0) => scan,
-            Err(error) if replica.state.read().index.first_index() <= first => return Err(error),
-            _ => return Ok(()),
+        if !read_failures.is_recent() {
+            unreadable.clear();
+        }
+        let mut has_scanned = false;
+        while let Some(entries) = next_entries(&replica, &unreadable, is_wanted) {
+            has_scanned = true;
+            let first = entries.start;
+            is_wanted &= entries.end < replica.state.read().index.sealed_end();
+            if let Err(error) = scan(&replica, entries).await
+                && first >= replica.state.read().index.first_index()
+            {
+                read_failures.note(&error);
+                match unreadable.last_mut().filter(|last| last.end == first) {
+                    Some(last) => last.end += 1,
+                    None => unreadable.push(first..first + 1),
+                }
+            }
+            tidy_memory(&replica, &mut write_failures).await;
+            tokio::task::yield_now().await;
+        }
+        tidy_memory(&replica, &mut write_failures).await;
+        let until = if has_scanned {
+            Instant::now() + BUSY_PERIOD
+        } else {
+            replica.period_end(PERIOD)
         };
-        let began = Instant::now();
-        next = runtime::blocking(move || scan.step()).await?;
-        pace.pause(replica, began.elapsed()).await;
+        is_wanted = timeout_at(until, replica.index.locators.wanted.notified())
+            .await
+            .is_ok();
     }
 }
 
-/// Measures whether the node is busy.
-struct LoadMeter {
-    since: Instant,
-    count: u64,
-    is_busy: bool,
+/// Returns the next entries to scan, which lie in one index segment. The newest gap comes first, because its records are
+/// read most.
+fn next_entries(replica: &Replica, unreadable: &[Range<u64>], is_wanted: bool) -> Option<Range<u64>> {
+    let log = replica.log.log();
+    let flushed = log.flushed_index()?;
+    let state = replica.state.read();
+    let end = state.applied?.index.min(flushed) + 1;
+    let sealed_end = state.index.sealed_end();
+    let first_of_segment = |index| {
+        state
+            .index
+            .segment_at(index)
+            .map_or(sealed_end, |meta| meta.first_index)
+    };
+    for mut gap in (replica
+        .index
+        .locators
+        .current()
+        .gaps(state.index.first_index()..end)
+        .into_iter())
+    .rev()
+    {
+        while !gap.is_empty() {
+            let mut entries = gap.start.max(first_of_segment(gap.end - 1))..gap.end;
+            gap.end = entries.start;
+            while let Some(skipped) = unreadable.iter().find(|skipped| skipped.contains(&entries.start)) {
+                entries.start = skipped.end;
+            }
+            let bytes = log
+                .bytes_before(entries.end)
+                .saturating_sub(log.bytes_before(entries.start));
+            let is_newest = entries.start >= sealed_end && entries.end == end;
+            let is_due = !is_newest || is_wanted || bytes >= state.limits.segment_bytes / MIN_SCAN_SHARE;
+            if is_due && !entries.is_empty() {
+                return Some(entries);
+            }
+        }
+    }
+    None
 }
 
-impl LoadMeter {
-    fn new(replica: &Replica) -> Self {
-        let state = replica.state.read();
-        Self {
-            since: Instant::now(),
-            count: state.record_count + state.next_index(),
-            is_busy: false,
+async fn scan(replica: &Replica, entries: Range<u64>) -> io::Result<()> {
+    let reader = replica.live_reader();
+    let max_bytes = reader.state.read().limits.segment_bytes / MAX_SCAN_SHARE;
+    runtime::blocking(move || {
+        reader
+            .index
+            .replace_locators(&[], locate(&reader, entries, max_bytes)?)
+    })
+    .await?
+}
+
+/// Returns the intact locators, and a planner for them.
+fn planner(replica: &Replica) -> (Vec<Arc<Locator>>, Planner) {
+    let locators = replica.index.locators.current().intact.clone();
+    let candidates = locators.iter().map(|locator| Candidate {
+        entries: locator.entries(),
+        log_bytes: locator.coverage.log_bytes,
+        size_bytes: locator.size_bytes(),
+        is_saved: locator.path.is_some(),
+    });
+    let first_index = replica.index.locators.current().first_index;
+    let state = replica.state.read();
+    let planner = Planner {
+        locators: candidates.collect(),
+        segment_bytes: state.limits.segment_bytes,
+        first_index,
+        erased_end: state.upkeep.unfinished_erase_index().map(|index| index + 1),
+    };
+    (locators, planner)
+}
+
+/// Returns whether the disk can take a file with the rows of `inputs`, and still has room for messages.
+fn has_room(replica: &Replica, inputs: &[Arc<Locator>]) -> bool {
+    replica
+        .disk_space
+        .has_room_for_file(inputs.iter().map(|input| input.size_bytes()).sum())
+}
+
+/// Saves or merges the locators that are in memory, as far as that is due.
+async fn tidy_memory(replica: &Replica, failures: &mut Failures) {
+    loop {
+        let (locators, planner) = planner(replica);
+        let to_save = planner.next_to_save().map(|inputs| &locators[inputs]);
+        let merged = match to_save.filter(|inputs| !failures.is_recent() && has_room(replica, inputs)) {
+            Some(inputs) => merge(replica, inputs, Destination::Disk).await,
+            None if let Some(inputs) = planner.next_to_merge(false) => {
+                merge(replica, &locators[inputs], Destination::Memory).await
+            }
+            None => return,
+        };
+        if let Err(error) = merged {
+            return failures.note(&error);
         }
     }
+}
 
-    fn is_busy(&mut self, replica: &Replica) -> bool {
-        let elapsed = self.since.elapsed();
-        if elapsed >= WINDOW {
-            let before = std::mem::replace(self, Self::new(replica)).count;
-            let count = u32::try_from(self.count.saturating_sub(before)).unwrap_or(u32::MAX);
-            self.is_busy = WINDOW * count > elapsed * BUSY_COUNT;
+/// Merges the files of locators. Runs forever.
+pub(crate) async fn run_merges(replica: Arc<Replica>) {
+    let mut failures = Failures::default();
+    let mut changes = replica.index.locators.watch();
+    loop {
+        let (locators, planner) = planner(&replica);
+        let inputs = planner.next_to_merge(true).or_else(|| planner.next_to_shorten());
+        let inputs = inputs.map(|inputs| locators[inputs].to_vec());
+        // Do not keep the other locators, because an open file keeps its disk space.
+        drop(locators);
+        match inputs {
+            Some(inputs) if has_room(&replica, &inputs) => {
+                if let Err(error) = merge(&replica, &inputs, Destination::Disk).await {
+                    failures.note(&error);
+                    drop(inputs);
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+            Some(inputs) => {
+                drop(inputs);
+                drop(timeout(RETRY_PAUSE, changes.changed()).await);
+            }
+            None => drop(changes.changed().await),
         }
-        self.is_busy
     }
+}
 
-    /// Pauses in proportion to `work`, the duration of the last step. The pause ends early when the node is no longer
-    /// busy.
-    async fn pause(&mut self, replica: &Replica, work: Duration) {
-        let is_missed = replica.index.locators.is_missed.swap(false, Relaxed);
-        let until = Instant::now()
-            + work
-                * if is_missed {
-                    PAUSE_FACTOR_WHEN_NEEDED
-                } else {
-                    PAUSE_PER_WORK
-                };
+async fn merge(replica: &Replica, inputs: &[Arc<Locator>], destination: Destination) -> io::Result<()> {
+    let (index, inputs) = (replica.index.clone(), inputs.to_vec());
+    let mut next = runtime::blocking(move || Merge::begin(index, inputs, destination)?.step()).await??;
+    while let Some(merge) = next {
         tokio::task::yield_now().await;
-        while Instant::now() < until && self.is_busy(replica) {
-            sleep(WINDOW.min(until - Instant::now())).await;
-        }
+        next = runtime::blocking(move || merge.step()).await??;
     }
+    Ok(())
 }

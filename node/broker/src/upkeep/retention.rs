@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use wiber_protocol::{config::Retention, upkeep::Upkeep};
-use wiber_state::RetentionStep;
+use wiber_state::{RetentionStep, State};
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -45,6 +45,19 @@ pub(crate) fn last_index_to_delete<'a>(
     cut
 }
 
+/// Returns up to which log entry one retention entry may delete, so that it changes few topics. That is at least one step.
+fn last_index_for_one_entry(state: &State) -> u64 {
+    const MAX_TOPICS: usize = 4_096;
+    let steps = &state.upkeep.ages.kept;
+    let Some(beyond) = state.topics.retention_index_beyond(MAX_TOPICS) else {
+        return u64::MAX;
+    };
+    let count = steps.partition_point(|step| step.last_index < beyond);
+    steps
+        .get(count.saturating_sub(1))
+        .map_or(u64::MAX, |step| step.last_index)
+}
+
 /// If the disk is full, deletes done jobs before their retention time is over.
 async fn free_done_jobs(replica: &Replica) {
     let space = &replica.disk_space;
@@ -63,8 +76,11 @@ async fn free_done_jobs(replica: &Replica) {
 
 /// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
 pub(crate) async fn run_retention(replica: Arc<Replica>) {
+    let mut has_more = false;
     loop {
-        replica.await_period(PERIOD).await;
+        if !std::mem::take(&mut has_more) {
+            replica.await_period(PERIOD).await;
+        }
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
@@ -85,17 +101,16 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
         let clock_ms = replica.leader_clock.now_ms(term);
         let cut = {
             let state = replica.state.read();
-            last_index_to_delete(
-                retention,
-                state.upkeep.ages.kept.iter(),
-                state.index.growing_bytes(),
-                clock_ms,
-            )
+            let steps = state.upkeep.ages.kept.iter();
+            let due = last_index_to_delete(retention, steps, state.index.growing_bytes(), clock_ms);
+            due.map(|due| (due, due.min(last_index_for_one_entry(&state))))
         };
-        if let Some(last_index) = cut {
+        if let Some((due, last_index)) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
             let proposal = replica.log_format.retention_proposal(last_index, clock_ms);
-            if let Err(error) = replica.raft.write(proposal).await {
+            let written = replica.raft.write(proposal).await;
+            has_more = last_index < due && written.is_ok();
+            if let Err(error) = written {
                 tracing::debug!(target: "storage", "cannot commit the retention entry for the log up to entry {last_index}; the leader tries again in a second: {error}");
             }
         }

@@ -150,6 +150,8 @@ counts! {
     ExpiredWhileIdle "topics: record expired without a publish",
     Cancelled "topics: delayed record cancelled",
     SparedByRetention "topics: topic with settings spared by retention",
+    TopicsCompacted "topics: converted to log format 8",
+    SpansSplit "topics: merged spans split for a limit",
     Chunk "cleaning: chunk written",
     ChunkCopiedAgain "cleaning: chunk copied again",
     Cleaned "cleaning: log cut",

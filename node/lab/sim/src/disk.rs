@@ -114,8 +114,11 @@ fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());
     let is_summary = path.extension().is_some_and(|extension| extension == "sum");
-    let is_locator = path.to_string_lossy().contains(".locator.");
-    is_folder || is_summary || is_locator || matches!(name, Some("lamport" | "peers" | "identity"))
+    let is_locator = path.to_string_lossy().contains(".locator");
+    is_folder
+        || is_summary
+        || is_locator
+        || matches!(name, Some("lamport" | "peers" | "identity" | "checkpoint"))
 }
 
 struct SimFile {

@@ -27,6 +27,7 @@ pub mod full_disk;
 mod full_queue;
 mod full_work_queue;
 mod fuzz;
+mod history;
 pub mod host;
 mod hung_disk;
 mod members;

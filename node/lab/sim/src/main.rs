@@ -58,6 +58,9 @@ struct Args {
     /// Let people talk in rooms, block and delete, instead of running the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs", "chat", "gateway"])]
     rooms: bool,
+    /// Let topics grow while their locators and checkpoints are torn, damaged and out of room, instead of all other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue", "pairs", "chat", "gateway", "rooms"])]
+    history: bool,
     /// Break this guarantee on purpose, to confirm that a check fails. Some of these bugs show up only in a specific
     /// scenario or test
     #[arg(long, value_parser = wiber_sim::mutants::parser())]
@@ -93,6 +96,7 @@ impl Args {
             _ if self.chat => " --chat",
             _ if self.gateway => " --gateway",
             _ if self.rooms => " --rooms",
+            _ if self.history => " --history",
             _ => "",
         }
     }
@@ -113,6 +117,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::gateway(plan)
     } else if args.rooms {
         run::rooms(plan)
+    } else if args.history {
+        run::history(plan)
     } else if args.pairs {
         run::pairs(plan)
     } else if args.restore_queue {

@@ -24,7 +24,7 @@ use crate::{
     count::{Count, Counters},
     dice::Dice,
     faults::Faults,
-    filling, firewall, full_disk, full_queue, full_work_queue, fuzz, hung_disk,
+    filling, firewall, full_disk, full_queue, full_work_queue, fuzz, history, hung_disk,
     network::Noise,
     process, restore_queue, restored, say,
     settings::{Nats, Settings, Sweeps},
@@ -209,6 +209,21 @@ pub fn filling(plan: Plan) -> Outcome {
             return world.fail("the cluster did not form in time".to_owned());
         }
         filling::run(&cluster).await;
+    })
+}
+
+/// Lets topics grow while the files that find their records are damaged.
+pub fn history(plan: Plan) -> Outcome {
+    run_in(plan, async |world| {
+        let cluster = history::cluster(world);
+        cluster.start_unwatched();
+        if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+            .await
+            .is_err()
+        {
+            return world.fail("the cluster did not form in time".to_owned());
+        }
+        history::run(&cluster).await;
     })
 }
 

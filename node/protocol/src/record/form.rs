@@ -233,6 +233,41 @@ pub(super) fn read_record_with(
     })
 }
 
+/// Reads a record with its length, and returns the size of its body. Returns `None` if the record has extras or changes
+/// a group.
+pub(super) fn read_plain_body_len(mut reader: Reader) -> Result<Option<usize>, DecodeError> {
+    let skip_text = |reader: &mut Reader, what| {
+        let len = reader.count(what)?;
+        reader.skip(what, len)
+    };
+    reader.varint("record length")?;
+    let flags = reader.u8("record flags")?;
+    if flags & (FLAG_EXTRAS | FLAG_GROUP_OP) != 0 {
+        return Ok(None);
+    }
+    reader.varint("record topic")?;
+    reader.varint("record node")?;
+    skip_text(&mut reader, "record id")?;
+    for what in [
+        "record ts",
+        "record corrected ts",
+        "record error bound",
+        "record lamport",
+    ] {
+        reader.varint(what)?;
+    }
+    for _ in 0..2 * reader.count("record headers")? {
+        skip_text(&mut reader, "header")?;
+    }
+    if flags & FLAG_EXPECT != 0 {
+        reader.varint("record expectation")?;
+    }
+    if flags & FLAG_SENDER != 0 {
+        Sender::read(&mut reader)?;
+    }
+    Ok(Some(reader.remaining()))
+}
+
 fn read_name(reader: &mut Reader, what: &'static str, names: &[Arc<str>]) -> Result<Arc<str>, DecodeError> {
     let found = reader.varint(what)?;
     usize::try_from(found)

@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::{
     Record,
-    form::{read_record, read_record_with},
+    form::{read_plain_body_len, read_record, read_record_with},
     read_clock_and_count, read_head,
 };
-use crate::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader, unzigzag};
 
 /// An encoded batch, or a run of its records. The caller can decode each record separately.
 pub struct Skimmed {
@@ -31,6 +31,8 @@ pub struct Undecoded {
     pub node: usize,
     /// See [`Record::lamport`].
     pub lamport: u64,
+    /// See [`Record::corrected_us`].
+    pub corrected_us: i64,
     /// The record's byte range in the batch.
     pub bytes: Range<usize>,
 }
@@ -167,12 +169,13 @@ impl Skimmed {
             let node = self.read_name(&mut reader, "record node")?;
             let id = reader.count("record id")?;
             reader.skip("record id", id)?;
-            for what in ["record ts", "record corrected ts", "record error bound"] {
-                reader.varint(what)?;
-            }
+            let ts_us = reader.varint("record ts")?.cast_signed();
+            let corrected_us = ts_us.wrapping_add(unzigzag(reader.varint("record corrected ts")?));
+            reader.varint("record error bound")?;
             visit(Undecoded {
                 topic,
                 node,
+                corrected_us,
                 lamport: reader.varint("record lamport")?,
                 bytes: position..self.bytes.len() - behind,
             });
@@ -196,6 +199,14 @@ impl Skimmed {
         let mut reader = Reader::new(self.bytes.clone());
         reader.skip("record", position)?;
         read_record(Reader::new(reader.bytes("record")?), &self.head.names)
+    }
+
+    /// Returns [`Record::stored_bytes`] of a record of this batch. Decodes the record only if it has extras.
+    pub fn stored_bytes(&self, record: &Undecoded) -> Result<usize, DecodeError> {
+        match read_plain_body_len(Reader::new(self.bytes.slice(record.bytes.clone())))? {
+            Some(len) => Ok(len),
+            None => Ok(self.record(record.bytes.start)?.stored_bytes()),
+        }
     }
 
     /// Copies the batch's bytes, so that the larger buffer they were sliced from can be freed. Returns the batch's

@@ -3,7 +3,7 @@
 //! If the entry is in a sealed segment, a lookup returns only the segment. The caller then searches that segment,
 //! because the search can require a read from disk.
 
-use super::{EntryNote, Index, Tables};
+use super::{EntryNote, Index, SegmentContents};
 use crate::SegmentMeta;
 
 /// A sealed segment, with its tables if they are in memory.
@@ -11,8 +11,8 @@ use crate::SegmentMeta;
 pub struct SegmentTables {
     /// The first log index of the segment, which identifies the segment.
     pub segment: u64,
-    /// The tables in memory, or `None` if they must be read from the segment's file.
-    pub unsaved: Option<Tables>,
+    /// The contents in memory, or `None` if they must be read from the segment's file.
+    pub unsaved: Option<SegmentContents>,
 }
 
 /// The result of [`crate::State::entry_note`], which looks up the [`EntryNote`] of a log entry.
@@ -72,7 +72,7 @@ impl Index {
 
     /// Returns the segment that contains the log entry, or the oldest one if the entry was deleted.
     /// Returns `None` if the entry is not in a sealed segment yet.
-    pub(crate) fn segment_at(&self, log_index: u64) -> Option<&SegmentMeta> {
+    pub fn segment_at(&self, log_index: u64) -> Option<&SegmentMeta> {
         let at = self
             .segments
             .partition_point(|segment| segment.last.index < log_index);
@@ -80,11 +80,11 @@ impl Index {
     }
 
     /// Returns the sealed segment that begins at the log index `segment`.
-    pub(crate) fn tables(&self, segment: u64) -> SegmentTables {
+    pub fn tables(&self, segment: u64) -> SegmentTables {
         let unsaved = self.segments_to_save().find(|of| of.meta.first_index == segment);
         SegmentTables {
             segment,
-            unsaved: unsaved.map(|of| of.tables.clone()),
+            unsaved: unsaved.map(|of| of.contents.clone()),
         }
     }
 }

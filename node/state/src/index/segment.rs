@@ -18,7 +18,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::DecodeError;
 
-use super::recent::RecentTopics;
+use super::{SegmentContents, recent::RecentTopics};
 use crate::{
     Checkpoint, Delta, RememberedId, RunRange, SegmentMeta, SegmentRange, WindowLimits, consumers,
     extent::Run, sorted::partition_point,
@@ -269,18 +269,13 @@ impl Tables {
         (partition_point(rows.clone(), |row| run(row).log_index < log_index)..rows.end).map(run)
     }
 
-    /// Returns the log index of the segment's first entry.
-    pub(crate) fn first_index(&self) -> u64 {
-        self.first_index
-    }
-
     /// Converts a `RunRange` to row numbers, clamping its end to the table's length.
     fn rows(&self, runs: RunRange) -> Range<usize> {
         runs.first as usize..self.run_count.min(runs.first as usize + runs.count as usize)
     }
 
     /// Returns the log index after the segment's last entry.
-    pub(crate) fn end_index(&self) -> u64 {
+    pub fn end_index(&self) -> u64 {
         self.first_index + self.entry_count as u64
     }
 
@@ -342,7 +337,7 @@ impl Tables {
 pub struct SealedSegment {
     pub meta: SegmentMeta,
     pub delta: Delta,
-    pub tables: Tables,
+    pub contents: SegmentContents,
     /// The message ids that this segment added and that are still in the dedup window at the segment's end, oldest
     /// first. They are saved so that a restarted node still detects duplicates.
     pub ids: Vec<RememberedId>,
@@ -361,7 +356,7 @@ impl SealedSegment {
     /// Returns the segment's memory use in bytes.
     pub fn size_bytes(&self) -> usize {
         size_of_val(&*self.ids)
-            + self.tables.bytes().len()
+            + self.contents.size_bytes()
             + self.delta.size_bytes()
             + self.after.groups.size_bytes()
             + self.after.streams.size_bytes()

@@ -7,6 +7,16 @@ use wiber_protocol::calls::Deletions;
 
 use crate::{DELETED_TOPIC_TTL_MS, State, Topic};
 
+/// Whether the start of a topic has lost records that were written at or after a certain log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trimmed {
+    No,
+    Possibly,
+    /// That is so if the first offset that was written at or after this log entry is below the topic's start. The entry
+    /// is in a sealed index segment.
+    IfWrittenSince(u64),
+}
+
 impl State {
     /// Returns what is remembered of the deleted topics of this name.
     pub fn deletions_of(&self, name: &str) -> Deletions {
@@ -30,13 +40,11 @@ impl State {
 
     /// Returns whether the start of `topic` might have lost a record that was first written at the log index `from` or
     /// later. Deletions by the cluster's retention do not count.
-    ///
-    /// The answer is exact if `from` is in the newest index segment. For an older `from`, it can be a false positive.
-    pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
+    pub fn trimmed(&self, topic: &Topic, mut from: u64) -> Trimmed {
         // If the topic was deleted or recreated after `from`, nothing is known about the old topic's records. Assume
         // that some were lost.
         if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
-            return true;
+            return Trimmed::Possibly;
         }
         if let Some(expired) = self
             .upkeep
@@ -46,15 +54,16 @@ impl State {
         {
             from = from.max(expired.last_index + 1);
         }
-        let sealed = self
-            .index
-            .segment_at(from)
-            .and_then(|segment| topic.segment_range_from(segment.first_index));
-        let first_offset = match sealed {
-            _ if from < self.index.first_index() => 1,
-            Some(range) => range.base_offset,
-            None => topic.first_offset_in_growing(from),
-        };
-        topic.last_log_index >= from && first_offset < topic.log_start_offset
+        if topic.last_log_index < from || topic.log_start_offset <= 1 {
+            Trimmed::No
+        } else if from < self.index.first_index() {
+            Trimmed::Possibly
+        } else if from < self.index.sealed_end() {
+            Trimmed::IfWrittenSince(from)
+        } else if topic.first_offset_in_growing(from) < topic.log_start_offset {
+            Trimmed::Possibly
+        } else {
+            Trimmed::No
+        }
     }
 }

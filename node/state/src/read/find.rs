@@ -2,7 +2,7 @@
 
 use wiber_protocol::upkeep::Copied;
 
-use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, Topic, extent::Run};
+use crate::{ChunkPlace, Position, SegmentContents, SegmentRange, Selection, State, Topic, extent::Run};
 
 /// The result of [`State::find_entries`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,31 +12,27 @@ pub enum FoundEntries {
     Positions(Vec<Position>),
     /// The index segment of these records is not in memory. The caller must read it from its file.
     InFile(SegmentRange),
+    /// The state does not list the place of these records. The caller must look them up in its locators.
+    Unlisted,
 }
 
 impl Topic {
-    /// See [`State::base_offset`].
-    pub fn base_offset(&self, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
+    /// See [`State::base_offset`]. `name` is this topic's name.
+    pub fn base_offset(&self, name: &str, log_index: u64, sealed: Option<&SegmentContents>) -> Option<u64> {
         if log_index < self.created_index {
             return None;
         }
-        let run = match tables {
+        let run = match sealed {
             None => self.growing_runs(log_index).next()?,
-            Some(tables) => {
-                let segment = tables.first_index();
-                let range = self
-                    .segment_range_from(segment)
-                    .filter(|range| range.segment == segment)?;
-                tables.runs_from(range, log_index).next()?
-            }
+            Some(contents) => contents.run_from(name, log_index)?,
         };
         (run.log_index == log_index).then_some(run.base_offset)
     }
 }
 
 impl State {
-    /// Returns where the record at `offset` was copied to, or `None` if it is still in its original log entry. To free
-    /// old log files, the node copies the records that it still needs into new entries, called *chunks*.
+    /// Returns where the record at `offset` was copied to, or `None` if it is still in its original log entry, or if
+    /// only the locators know. To free old log files, the node copies the records that it still needs into *chunks*.
     pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks
@@ -63,9 +59,9 @@ impl State {
     }
 
     /// Returns the offset of the first record of `topic` in the entry `log_index`, or `None` if the records belong to a
-    /// deleted topic. If the entry's segment is sealed, the caller must pass its `tables`.
-    pub fn base_offset(&self, topic: &str, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
-        self.topics.get(topic)?.base_offset(log_index, tables)
+    /// deleted topic. If the entry's segment is sealed, the caller must pass its contents.
+    pub fn base_offset(&self, topic: &str, log_index: u64, sealed: Option<&SegmentContents>) -> Option<u64> {
+        self.topics.get(topic)?.base_offset(topic, log_index, sealed)
     }
 
     /// Like [`Self::find_entries`], but returns only the entries that contain records of the selection `unread`.
@@ -74,7 +70,7 @@ impl State {
             FoundEntries::Positions(positions) => {
                 FoundEntries::Positions(unread.retain_selected_positions(positions))
             }
-            in_file @ FoundEntries::InFile(_) => in_file,
+            on_disk => on_disk,
         }
     }
 
@@ -87,6 +83,9 @@ impl State {
         };
         if offset > topic.high_watermark {
             return nothing;
+        }
+        if topic.is_compact() && !topic.is_in_growing(offset) {
+            return FoundEntries::Unlisted;
         }
         let Some(segment_range) = topic.segment_range(offset) else {
             let runs = topic.runs_from(offset).iter().take(limit);
@@ -104,7 +103,9 @@ impl State {
             runs,
         } = segment_range;
         match self.index.tables(segment).unsaved {
-            Some(tables) => FoundEntries::Positions(tables.positions(runs, base_offset, offset, limit)),
+            Some(contents) => {
+                FoundEntries::Positions(contents.tables.positions(runs, base_offset, offset, limit))
+            }
             None => FoundEntries::InFile(segment_range),
         }
     }

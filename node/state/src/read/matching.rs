@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use crate::{ChunkPlace, EntryNote, SegmentRange, SegmentTables, State, Tables, extent::Run};
+use crate::{ChunkPlace, EntryNote, SegmentContents, SegmentTables, State, extent::Run};
 
 /// Maximum number of topics that a lookup visits while it holds the lock. If a pattern has more candidate topics, the
 /// reader scans the log instead.
@@ -28,13 +28,9 @@ pub struct MatchedEntry {
 pub enum MatchingLookup {
     /// The matching log entries in order. The next search starts at the log index `next`.
     Here { entries: Vec<MatchedEntry>, next: u64 },
-    /// The next matching log entries are in a sealed segment. The caller must search it with [`Tables::find_matching_entries`].
-    InSegment {
-        tables: SegmentTables,
-        segment_ranges: Vec<(Arc<str>, SegmentRange)>,
-    },
-    /// The caller must next search this chunk (a log entry of records copied from older entries). It is the first chunk
-    /// that might contain matching records.
+    /// The caller must next search this sealed segment, with [`SegmentContents::find_matching_entries`].
+    InSegment(SegmentTables),
+    /// The caller must next search this chunk (a log entry of records copied from older entries).
     InChunk(ChunkPlace),
     /// The pattern has too many candidate topics to use the index. The caller must read the log entries `first..=last`
     /// to find the matching records.
@@ -45,7 +41,15 @@ impl State {
     /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. The result can
     /// include entries whose matching records are already deleted.
     pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> MatchingLookup {
-        if let Some(chunk) = self.next_matching_chunk(pattern, from) {
+        let may_match =
+            |from| (self.topics_written_since(pattern, from)).is_none_or(|topics| !topics.is_empty());
+        if let Some(chunk) = self
+            .upkeep
+            .chunks
+            .chunks_from(from)
+            .next()
+            .filter(|_| may_match(from))
+        {
             return MatchingLookup::InChunk(chunk);
         }
         let from = from
@@ -59,14 +63,8 @@ impl State {
                 last: self.next_index() - 1,
             };
         }
-        if let Some(segment) = self.index.segment_at(from) {
-            let segment_ranges = self.ranges_from(pattern, segment.first_index);
-            if let Some((_, first)) = segment_ranges.first() {
-                return MatchingLookup::InSegment {
-                    tables: self.index.tables(first.segment),
-                    segment_ranges,
-                };
-            }
+        if let Some(segment) = self.index.segment_at(from).filter(|_| may_match(from)) {
+            return MatchingLookup::InSegment(self.index.tables(segment.first_index));
         }
         let (growing, end) = (&self.index.growing, self.next_index());
         let (first, note) = (from.max(growing.first_index), |index| growing.entry_note(index));
@@ -93,44 +91,24 @@ impl State {
             next: next.unwrap_or(end.max(from)),
         }
     }
-
-    /// Finds the first sealed segment that has records of a topic matching `pattern`, and returns that segment's
-    /// matching topics. The search starts at the segment whose first log index is `segment`.
-    fn ranges_from(&self, pattern: &Pattern, segment: u64) -> Vec<(Arc<str>, SegmentRange)> {
-        let mut segment_ranges: Vec<(Arc<str>, SegmentRange)> = Vec::new();
-        for (name, topic) in self
-            .topics
-            .candidates(pattern)
-            .filter(|(name, _)| pattern.matches(name))
-        {
-            let Some(segment_range) = topic.segment_range_from(segment) else {
-                continue;
-            };
-            match segment_ranges.first() {
-                Some((_, first)) if first.segment < segment_range.segment => continue,
-                Some((_, first)) if first.segment > segment_range.segment => segment_ranges.clear(),
-                _ => {}
-            }
-            segment_ranges.push((name.clone(), segment_range));
-        }
-        segment_ranges
-    }
 }
 
-impl Tables {
-    /// Finds up to `limit` log entries with records of these topics, from the log index `from` on. Also returns the log
-    /// index at which the next search starts.
+impl SegmentContents {
+    /// Finds up to `limit` log entries with records of matching topics, from the log index `from` on. Also returns the
+    /// log index at which the next search starts.
     pub fn find_matching_entries(
         &self,
-        segment_ranges: &[(Arc<str>, SegmentRange)],
+        pattern: &Pattern,
         from: u64,
         limit: usize,
     ) -> (Vec<MatchedEntry>, u64) {
-        let runs = segment_ranges
-            .iter()
-            .map(|(name, range)| (name, self.runs_from(*range, from)));
-        let (entries, next) = collect_entries(merge(runs.collect()), limit, |index| self.entry_note(index));
-        (entries, next.unwrap_or(self.end_index()))
+        let tables = &self.tables;
+        let runs = self
+            .with_prefix(pattern.prefix())
+            .filter(|(name, _)| pattern.matches(name) && !crate::is_hidden(name))
+            .map(|(name, range)| (name, tables.runs_from(*range, from)));
+        let (entries, next) = collect_entries(merge(runs.collect()), limit, |index| tables.entry_note(index));
+        (entries, next.unwrap_or(tables.end_index()))
     }
 }
 
@@ -223,13 +201,10 @@ mod tests {
         loop {
             let (entries, next) = match state.find_matching(pattern, at, limit) {
                 MatchingLookup::Here { entries, next } => (entries, next),
-                MatchingLookup::InSegment {
-                    tables,
-                    segment_ranges,
-                } => tables
+                MatchingLookup::InSegment(tables) => tables
                     .unsaved
                     .expect("no segment is saved")
-                    .find_matching_entries(&segment_ranges, at, limit),
+                    .find_matching_entries(pattern, at, limit),
                 other => unreachable!("few topics and no chunks: {other:?}"),
             };
             assert!(entries.len() <= limit);

@@ -120,6 +120,19 @@ pub(super) fn read(reader: &mut Reader, previous: impl Fn() -> Bytes) -> Result<
     }
 }
 
+/// Passes over a patch.
+pub(super) fn skip(reader: &mut Reader) -> Result<(), DecodeError> {
+    let len = reader.varint("patch length")?;
+    reader.u32("patch checksum")?;
+    let mut passed = 0;
+    while passed < len {
+        passed += reader.bytes("new bytes")?.len() as u64;
+        reader.varint("copied start")?;
+        passed += u64::from(reader.varint_u32("copied length")?);
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -238,8 +238,21 @@ fn a_new_chunk_is_wholly_live() {
     );
     let mut survey = UsageSurvey::new(&state);
     while survey.step(&state) {}
+    let placed = |entry| PlacedRecords {
+        offsets: 1_001..1_002,
+        count: 1,
+        bytes: 1,
+        address: 1,
+        entry,
+    };
+    let measured = |meta: &SegmentMeta| {
+        Some(LiveWeight {
+            originals: 0,
+            copies: state.live_weight(topic(&state), &placed(meta.last.index)),
+        })
+    };
     let live: Vec<_> = survey
-        .finish()
+        .finish(measured)
         .iter()
         .map(|(_, usage)| usage.live_bytes)
         .collect();

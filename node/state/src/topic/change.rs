@@ -5,12 +5,9 @@
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
-use super::{DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly};
+use super::{DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly, spans::narrow};
 use crate::{DeliveryTerms, Invariant, Row, RowTable, extent::Run, mutant};
 
-/// One span of records covers at most 1/1024 of each of the topic's limits. So a limit is enforced with a precision of
-/// about 0.1%, and a full topic of any size needs about a thousand spans.
-const SPANS_PER_LIMIT: u64 = 1_024;
 /// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer never
 /// sees that the key was deleted.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
@@ -28,6 +25,8 @@ pub(crate) struct Arrival {
     pub log_index: u64,
     /// The first log index of the newest index segment, which is still growing.
     pub segment: u64,
+    /// Whether the cluster's `retention` deletes the records of topics without settings.
+    pub has_retention: bool,
     pub clock_ms: u64,
     /// The cluster's total downtime up to the record's arrival.
     pub downtime_ms: u64,
@@ -154,47 +153,6 @@ impl Topic {
         }
     }
 
-    fn add_to_span(&mut self, bytes: u32, arrival: Arrival) {
-        let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_LIMIT).max(1));
-        let bounds = self.effective_settings();
-        let (step_bytes, step_records) = (
-            step(bounds.max_bytes).min(u32::MAX.into()),
-            step(bounds.max_records),
-        );
-        let step_ms = step(bounds.max_age_ms);
-        let offset = self.high_watermark;
-        let open = self.spans.back_mut().filter(|span| {
-            span.end() == offset
-                && span.segment == arrival.segment
-                && u64::from(span.count) < step_records
-                && u64::from(span.bytes) + u64::from(bytes) <= step_bytes
-                && span.clock_ms / step_ms == arrival.clock_ms / step_ms
-        });
-        let Some(span) = open else {
-            return self.push_span(Span {
-                first: offset,
-                count: 1,
-                bytes,
-                clock_ms: arrival.clock_ms,
-                segment: arrival.segment,
-            });
-        };
-        span.count += 1;
-        span.bytes += bytes;
-        span.clock_ms = span.clock_ms.max(arrival.clock_ms);
-        self.span_records += 1;
-        self.span_bytes += u64::from(bytes);
-    }
-
-    pub(super) fn push_span(&mut self, span: Span) {
-        if self.spans.is_empty() {
-            self.spans.reserve_exact(1);
-        }
-        self.spans.push_back(span);
-        self.span_records += u64::from(span.count);
-        self.span_bytes += u64::from(span.bytes);
-    }
-
     /// Returns the span or row with the lowest offset. A row is returned as a span of one record.
     pub(super) fn oldest(&self) -> Option<Span> {
         let row = self.table().and_then(RowTable::first).map(|row| Span {
@@ -203,6 +161,7 @@ impl Topic {
             bytes: row.bytes,
             clock_ms: row.clock_ms,
             segment: row.log_index,
+            is_merged: false,
         });
         row.into_iter()
             .chain(self.spans.front().copied())
@@ -216,7 +175,11 @@ impl Topic {
         let records = bounds
             .max_records
             .map_or(0, |max| self.records().saturating_sub(max));
-        let bytes = bounds.max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
+        let mut bytes = bounds.max_bytes.map_or(0, |max| self.bytes().saturating_sub(max));
+        // The sizes of a merged span's records can differ widely, so a part of it must wait until the span is split.
+        if bytes > 0 && (self.oldest()).is_some_and(|span| span.is_merged && bytes < span.bytes.into()) {
+            bytes = 0;
+        }
         (records > 0 || bytes > 0).then_some((records, bytes))
     }
 
@@ -260,7 +223,6 @@ impl Topic {
             } else {
                 bytes
             };
-            let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
             span.first += records;
             span.count -= narrow(records);
             span.bytes -= narrow(bytes);
@@ -271,6 +233,13 @@ impl Topic {
         if let Some(table) = self.table_mut() {
             table.trim(start);
         }
+    }
+
+    /// Returns the log index up to which the cluster's retention must reach to delete a record of this topic.
+    pub(crate) fn retention_index(&self) -> Option<u64> {
+        (!self.has_settings)
+            .then(|| self.oldest())?
+            .map(|oldest| oldest.segment)
     }
 
     /// Applies the cluster's retention: deletes the records up to the log entry `last_index`, which ends a segment. A
@@ -367,7 +336,6 @@ impl Topic {
             return;
         };
         let part = |first: u64, end: u64| {
-            let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
             let bytes = span.bytes_of(end - span.first) - span.bytes_of(first - span.first);
             Span {
                 first,
@@ -376,6 +344,9 @@ impl Topic {
                 ..span
             }
         };
+        if !mutant::is_broken(mutant::Mutant::DeletionNotSaved) {
+            self.note_changed_spans(span.first);
+        }
         self.spans.remove(at);
         for rest in [part(offset + 1, span.end()), part(span.first, offset)] {
             if rest.count > 0 {
@@ -437,7 +408,7 @@ impl Topic {
         let generation = self.generation();
         *self = Self {
             is_changed: self.is_changed,
-            ..Self::new(log_index)
+            ..Self::in_form(log_index, self.is_compact)
         };
         self.rare_mut().generation = generation;
     }

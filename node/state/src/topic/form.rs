@@ -11,6 +11,9 @@
 //!       · count · { new range: segment · base_offset · first run · run count }*
 //!       · count · { new copied run: last_offset · log_index }*
 //! ```
+//!
+//! A compact topic differs in three places. An offset always stands instead of the optional segment: the new spans
+//! replace those that end after it. Each span ends with the flag `is_merged`. And the reader does not keep the new range.
 
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
@@ -32,9 +35,10 @@ const BY_CLUSTER_TIME: u8 = 8;
 const HAS_ENDS: u8 = 16;
 const HAS_PARTICIPANTS: u8 = 32;
 const REPLACES_SPANS: u8 = 64;
+const IS_COMPACT: u8 = 128;
 
 wire! { Compact:
-    struct Span { first, count, bytes, clock_ms, segment }
+    struct Span { first, count, bytes, clock_ms, segment; is_merged }
     struct SegmentRange { segment, base_offset, runs }
     struct RunRange { first, count }
 }
@@ -75,6 +79,7 @@ impl Topic {
         let participants =
             (self.participants.as_deref()).filter(|_| !mutant::is_broken(Mutant::ParticipantsNotSaved));
         let cut_segment = (self.rare.as_ref().and_then(|rare| rare.cut_segment))
+            .filter(|_| !self.is_compact)
             .filter(|segment| *segment < since.segment && !mutant::is_broken(Mutant::DeletionNotSaved));
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         out.put_u8(
@@ -84,6 +89,7 @@ impl Topic {
                 | flag(HAS_ENDS, self.deletion_counts().is_some())
                 | flag(HAS_PARTICIPANTS, participants.is_some())
                 | flag(REPLACES_SPANS, cut_segment.is_some())
+                | flag(IS_COMPACT, self.is_compact)
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -105,15 +111,11 @@ impl Topic {
         if let Some(table) = self.table() {
             table.put(out, since == EncodingBaseline::START);
         }
-        if let Some(segment) = cut_segment {
-            put_varint(out, segment);
+        if self.is_compact {
+            self.put_compact_spans(out, since);
+        } else {
+            self.put_spans_by_segment(out, since, cut_segment);
         }
-        let first_segment = cut_segment.unwrap_or(since.segment);
-        put_varint(out, self.spans.front().map_or(0, |span| span.bytes.into()));
-        let spans = self
-            .spans
-            .range(self.spans.partition_point(|span| span.segment < first_segment)..);
-        put_rows(out, spans.copied());
         let ranges = &self.segment_ranges;
         let ranges = ranges[ranges.partition_point(|range| range.segment < since.segment)..].iter();
         put_rows(out, ranges.copied());
@@ -122,8 +124,35 @@ impl Topic {
         put_rows(out, runs.map(|run| (run.last_offset, run.log_index)));
     }
 
+    fn put_first_span_bytes(&self, out: &mut BytesMut) {
+        put_varint(out, self.spans.front().map_or(0, |span| span.bytes.into()));
+    }
+
+    fn put_compact_spans(&self, out: &mut BytesMut, since: EncodingBaseline) {
+        let is_whole = since == EncodingBaseline::START;
+        let saved_end = if is_whole { 0 } else { self.saved_spans_end };
+        put_varint(out, saved_end);
+        self.put_first_span_bytes(out);
+        let first = self.spans.partition_point(|span| span.end() <= saved_end);
+        put_rows(out, self.spans.range(first..).map(|span| (*span, span.is_merged)));
+    }
+
+    fn put_spans_by_segment(&self, out: &mut BytesMut, since: EncodingBaseline, cut_segment: Option<u64>) {
+        if let Some(segment) = cut_segment {
+            put_varint(out, segment);
+        }
+        self.put_first_span_bytes(out);
+        let first_segment = cut_segment.unwrap_or(since.segment);
+        let first = self.spans.partition_point(|span| span.segment < first_segment);
+        put_rows(out, self.spans.range(first..).copied());
+    }
+
     pub(crate) fn mark_saved(&mut self) {
         self.is_changed = false;
+        self.saved_spans_end = self.high_watermark + 1;
+        if self.is_compact {
+            self.forget_locations();
+        }
         if let Some(rare) = &mut self.rare {
             rare.cut_segment = None;
         }
@@ -133,8 +162,8 @@ impl Topic {
         }
     }
 
-    /// Applies the changes that [`Self::put`] wrote.
-    pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    /// Applies the changes that [`Self::put`] wrote. Returns the newest range that they list.
+    pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<Option<SegmentRange>, DecodeError> {
         let created_index = reader.varint("topic creation")?;
         if created_index != self.created_index {
             *self = Self::new(created_index);
@@ -173,13 +202,23 @@ impl Topic {
         }
         if flags & REPLACES_SPANS != 0 {
             let segment = reader.varint("first replaced span")?;
-            while let Some(span) = self.spans.pop_back_if(|span| span.segment >= segment) {
-                self.span_records -= u64::from(span.count);
-                self.span_bytes -= u64::from(span.bytes);
+            while self.spans.back().is_some_and(|span| span.segment >= segment) {
+                self.pop_span();
+            }
+        }
+        let was_compact = std::mem::replace(&mut self.is_compact, flags & IS_COMPACT != 0);
+        if self.is_compact {
+            let saved_end = reader.varint("end of the saved spans")?;
+            while self.spans.back().is_some_and(|span| span.end() > saved_end) {
+                self.pop_span();
+            }
+            if !was_compact {
+                self.spans.shrink_to_fit();
+                self.forget_locations();
             }
         }
         let first_bytes = reader.varint_u32("first span")?;
-        self.read_lists(reader)?;
+        let newest_range = self.read_lists(reader)?;
         self.trim(start);
         // Use the saved size of the first span, because the computed size can differ. Each trim rounds the size, and
         // the node that saved the topic might have trimmed several times, while the code above trims once.
@@ -187,22 +226,27 @@ impl Topic {
             self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
             span.bytes = first_bytes;
         }
-        Ok(())
+        Ok(newest_range)
     }
 
-    fn read_lists(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    fn read_lists(&mut self, reader: &mut Reader) -> Result<Option<SegmentRange>, DecodeError> {
         for _ in 0..reader.count("spans")? {
             let mut span: Span = reader.get("span")?;
             span.count = span.count.max(1);
+            span.is_merged = self.is_compact && reader.flag("span is merged")?;
             self.push_span(span);
         }
+        let mut newest_range = None;
         for _ in 0..reader.count("ranges")? {
-            push_tightly(&mut self.segment_ranges, reader.get("range")?);
+            let range = *newest_range.insert(reader.get("range")?);
+            if !self.is_compact {
+                push_tightly(&mut self.segment_ranges, range);
+            }
         }
         for _ in 0..reader.count("copied runs")? {
             self.record_chunk_copy(reader.varint("copied offset")?, reader.varint("copied index")?);
         }
-        Ok(())
+        Ok(newest_range)
     }
 
     /// Builds a topic from a file of log format 1. `records` describes the topic's records in one index segment. If
@@ -226,6 +270,7 @@ impl Topic {
             bytes: records.bytes,
             clock_ms: meta.clock_ms,
             segment,
+            is_merged: false,
         });
         topic.segment_ranges.push(SegmentRange {
             segment,

@@ -1,16 +1,11 @@
-//! Finds the log entry that contains a given record of a topic. The index does not list single records, so a reader
-//! decodes the whole entry.
+//! Finds the log entry that contains a given record of a topic.
 //!
-//! A topic locates its records with:
-//! - a [`Run`] per log entry, in the index segment that is still being written;
-//! - a [`SegmentRange`] per older, sealed segment;
-//! - a [`CopiedRun`] per chunk of records that log cleaning has copied.
+//! A topic has a [`Run`] for each of its log entries in the index segment that is still being written. Older records
+//! are found on disk, in the node's locators. Only a topic that is not [compact](Topic::is_compact) also lists them:
+//! with a [`SegmentRange`] for each sealed segment, and a [`CopiedRun`] for each chunk that cleaning has written.
 
 use super::{Topic, push_tightly};
-use crate::{
-    extent::{Run, RunRange},
-    weight::{LogLocation, weight},
-};
+use crate::extent::{Run, RunRange};
 
 /// The records of a topic in a sealed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +30,15 @@ pub(super) struct CopiedRun {
 }
 
 impl Topic {
-    /// Returns the sealed segment that contains the record at `offset`, or `None` if the growing segment contains it.
-    /// If retention has deleted the record, returns the topic's oldest sealed segment.
+    /// Returns whether the record at `offset` was written to the growing segment.
+    pub(crate) fn is_in_growing(&self, offset: u64) -> bool {
+        self.runs.first().is_some_and(|run| run.base_offset <= offset)
+    }
+
+    /// Returns the sealed segment that contains the record at `offset`, or `None` if the growing segment contains it or
+    /// the topic is compact. If retention has deleted the record, returns the topic's oldest sealed segment.
     pub(crate) fn segment_range(&self, offset: u64) -> Option<SegmentRange> {
-        if self.runs.first().is_some_and(|run| run.base_offset <= offset) {
+        if self.is_in_growing(offset) {
             return None;
         }
         let at = self
@@ -47,27 +47,9 @@ impl Topic {
         self.segment_ranges.get(at.saturating_sub(1)).copied()
     }
 
-    /// Finds the first sealed segment, from `segment` on, that contains records of the topic.
-    pub(crate) fn segment_range_from(&self, segment: u64) -> Option<SegmentRange> {
-        let at = self
-            .segment_ranges
-            .partition_point(|segment_range| segment_range.segment < segment);
-        self.segment_ranges.get(at).copied()
-    }
-
-    /// Returns the offset of the topic's first record after the sealed segment `segment`. If there is no such record
-    /// yet, returns the offset that the next record will get.
-    pub(crate) fn offset_after(&self, segment: u64) -> u64 {
-        let segment_range = self
-            .segment_range_from(segment + 1)
-            .map(|segment_range| segment_range.base_offset);
-        let run = || self.runs.first().map(|run| run.base_offset);
-        segment_range.or_else(run).unwrap_or(self.high_watermark + 1)
-    }
-
     /// Returns the offset of the topic's first record at or after the log entry `log_index`, or the next free offset if
     /// there is none. Searches only the index segment that is still being written.
-    pub(crate) fn first_offset_in_growing(&self, log_index: u64) -> u64 {
+    pub fn first_offset_in_growing(&self, log_index: u64) -> u64 {
         let run = self.growing_runs(log_index).next();
         run.map_or(self.high_watermark + 1, |run| run.base_offset)
     }
@@ -95,7 +77,7 @@ impl Topic {
     }
 
     /// Returns the log index under which to look for a copy of the record at `offset`, made by log cleaning. The copy
-    /// might not exist. `None` means that it certainly does not.
+    /// might not exist. `None` means that it certainly does not, unless the topic is compact.
     pub(crate) fn chunk_address(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.log_index)
@@ -118,6 +100,13 @@ impl Topic {
         }
     }
 
+    pub(super) fn forget_locations(&mut self) {
+        self.segment_ranges = Vec::new();
+        if let Some(rare) = &mut self.rare {
+            rare.copied = Vec::new();
+        }
+    }
+
     /// Forgets the locations of deleted records, after the log was deleted up to the index `cut`.
     pub(crate) fn drop_obsolete_locations(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
@@ -128,12 +117,10 @@ impl Topic {
     }
 
     /// Moves the list of log entries that hold this topic's records into `rows`, the table of the segment being sealed.
-    /// The topic keeps only a `SegmentRange` that points to those rows.
-    pub(crate) fn seal_runs(&mut self, segment: u64, rows: &mut Vec<(u32, u64)>) {
+    /// Returns the `SegmentRange` that points to those rows. A compact topic keeps it only until it is saved.
+    pub(crate) fn seal_runs(&mut self, segment: u64, rows: &mut Vec<(u32, u64)>) -> Option<SegmentRange> {
         let runs = std::mem::take(&mut self.runs);
-        let Some(base_offset) = runs.first().map(|run| run.base_offset) else {
-            return;
-        };
+        let base_offset = runs.first()?.base_offset;
         let narrow = |of: u64| u32::try_from(of).expect("a segment has far fewer records than 2^32");
         let range = RunRange {
             first: narrow(rows.len() as u64),
@@ -151,46 +138,25 @@ impl Topic {
                 runs: range,
             },
         );
+        self.segment_ranges.last().copied()
     }
 
-    /// Tells log cleaning which parts of the log this topic still needs, by calling `report(location, weight)` for its
-    /// records from the offset `start` on.
-    ///
-    /// Stops after `limit` table rows or record ranges, and then returns the `start` for the next call.
-    pub(crate) fn report_live_records(
-        &self,
-        start: u64,
-        limit: usize,
-        mut report: impl FnMut(LogLocation, u64),
-    ) -> Option<u64> {
-        let rows = || {
-            self.table()
-                .into_iter()
-                .flat_map(|table| table.starting_at(start))
+    /// Estimates the address of the first stored record at or after `offset`. `segment_end` returns the last entry of
+    /// the index segment that contains a log entry.
+    pub(crate) fn estimate_address(&self, offset: u64, segment_end: impl Fn(u64) -> u64) -> Option<u64> {
+        let offset = self.next_stored(offset)?;
+        if let Some(row) = self.table().and_then(|table| table.get(offset)) {
+            return Some(row.log_index);
+        }
+        let at = self.spans.partition_point(|span| span.end() <= offset);
+        let span = self.spans.get(at)?;
+        let first = match at.checked_sub(1) {
+            _ if !span.is_merged => span.segment.max(self.created_index),
+            Some(previous) => self.spans[previous].segment,
+            None => self.created_index,
         };
-        let next_span = self.spans_from(start).nth(limit).map(|span| span.first);
-        let next = next_span
-            .into_iter()
-            .chain(rows().nth(limit).map(|row| row.offset))
-            .min();
-        let end = next.unwrap_or(u64::MAX);
-        for row in rows().take_while(|row| row.offset < end) {
-            report(LogLocation::Origin(row.log_index), weight(1, row.bytes.into()));
-        }
-        for span in self.spans_from(start).take_while(|span| span.first < end) {
-            let mut first = span.first;
-            while first < span.end() {
-                let (home, beyond) = match self.copied_run(first) {
-                    Some(run) => (
-                        LogLocation::Origin(run.log_index),
-                        span.end().min(run.last_offset + 1),
-                    ),
-                    None => (LogLocation::Segment(span.segment), span.end()),
-                };
-                report(home, weight(beyond - first, span.bytes_of(beyond - first)));
-                first = beyond;
-            }
-        }
-        next
+        let last = segment_end(span.segment).min(self.last_log_index);
+        let passed = last.saturating_sub(first).saturating_mul(offset + 1 - span.first);
+        Some(first + passed / u64::from(span.count))
     }
 }

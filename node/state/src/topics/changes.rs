@@ -54,7 +54,8 @@ impl Topics {
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
         let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
-            let topic = Topic::new(created_index);
+            self.omitted.note_lookup(name);
+            let topic = Topic::in_form(created_index, self.creates_compact);
             self.summary
                 .update(name, SummaryRow::default(), SummaryRow::from_topic(name, &topic));
             Box::new(topic)
@@ -168,23 +169,43 @@ impl Topics {
         std::mem::take(&mut self.losses)
     }
 
-    /// Runs `change` on each topic in name order, starting at `first`. Stops when `change` returns false, and returns
-    /// that topic's name.
+    /// Applies the cluster's retention up to the log entry `last_index`, until `work` is used up. Returns whether it has
+    /// finished. Visits only the topics that lose records.
     ///
-    /// The change is not saved to disk with the index, because the topics are not marked as changed. So use this only
-    /// for a change that is made again whenever a [`crate::Delta`] is loaded.
-    pub(crate) fn edit_from(
+    /// The topics are not marked as changed, because the deletion is repeated whenever a [`crate::Delta`] is loaded.
+    pub(crate) fn expire_some(&mut self, last_index: u64, work: &mut WorkBudget) -> bool {
+        while let Some((index, name)) = self.summary.retained.first().cloned()
+            && index <= last_index
+            && let Some(topic) = self.by_name.get_mut(&name)
+        {
+            let has_finished = work.try_spend(WorkBudget::SEARCH_COST)
+                && (self.summary).edit(&name, topic, |topic| topic.expire_some(last_index, work));
+            if !has_finished {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Makes the topics from the name `first` on forget the locations up to the log entry `cut`, until `work` is used up.
+    /// Returns the name at which to continue. Like [`Self::expire_some`], marks nothing as changed.
+    pub(crate) fn drop_obsolete_locations(
         &mut self,
         first: &str,
-        mut change: impl FnMut(&mut Topic) -> bool,
+        cut: u64,
+        work: &mut WorkBudget,
     ) -> Option<Arc<str>> {
+        if self.summary.totals.old_topics == 0 {
+            return None;
+        }
         let topics = self
             .by_name
             .range_mut::<str, _>((Bound::Included(first), Bound::Unbounded));
         for (name, topic) in topics {
-            if !self.summary.edit(name, topic, &mut change) {
+            if !work.try_spend(WorkBudget::SEARCH_COST) {
                 return Some(name.clone());
             }
+            (self.summary).edit(name, topic, |topic| topic.drop_obsolete_locations(cut));
         }
         None
     }

@@ -1,10 +1,12 @@
 //! Encodes the topics that have changed, for the file of an index segment.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::put_bytes;
 
 use super::Topics;
-use crate::{Topic, topic::EncodingBaseline};
+use crate::{SegmentRange, Topic, topic::EncodingBaseline};
 
 /// Encodes the changes to a topic. `topic` is `None` if the topic was deleted and the state has since forgotten it.
 pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: EncodingBaseline) {
@@ -15,26 +17,32 @@ pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
     }
 }
 
+/// The topics' part of a sealed index segment.
+#[derive(Default)]
+pub(crate) struct SealedTopics {
+    pub changes: Bytes,
+    /// The rows of the table `runs`.
+    pub runs: Vec<(u32, u64)>,
+    /// The topics with records in the segment, sorted by name.
+    pub ranges: Vec<(Arc<str>, SegmentRange)>,
+}
+
 impl Topics {
     /// Returns the number of topics that changed since the last index segment was sealed.
     pub(crate) fn changed_count(&self) -> usize {
         self.changed.len()
     }
 
-    /// Finishes the topics' part of the current index segment. Returns the topics' encoded changes, and a table of the
-    /// log entries that hold their records.
+    /// Finishes the topics' part of the current index segment.
     ///
     /// `rounded_ms` is the replicated clock's time, for [`Topic::set_newest_span_time`]. It is set only in log format
     /// 1.
-    pub(crate) fn seal(
-        &mut self,
-        since: EncodingBaseline,
-        rounded_ms: Option<u64>,
-    ) -> (Bytes, Vec<(u32, u64)>) {
+    pub(crate) fn seal(&mut self, since: EncodingBaseline, rounded_ms: Option<u64>) -> SealedTopics {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();
         changed.dedup();
-        let (mut out, mut rows) = (BytesMut::new(), Vec::new());
+        let mut out = BytesMut::new();
+        let mut sealed = SealedTopics::default();
         for name in changed {
             let Some(topic) = self.by_name.get_mut(&name) else {
                 put_topic(&mut out, &name, None, since);
@@ -43,10 +51,12 @@ impl Topics {
             if let Some(clock_ms) = rounded_ms {
                 topic.set_newest_span_time(clock_ms);
             }
-            topic.seal_runs(since.segment, &mut rows);
+            let range = topic.seal_runs(since.segment, &mut sealed.runs);
             put_topic(&mut out, &name, Some(topic), since);
             topic.mark_saved();
+            sealed.ranges.extend(range.map(|range| (name, range)));
         }
-        (out.freeze(), rows)
+        sealed.changes = out.freeze();
+        sealed
     }
 }

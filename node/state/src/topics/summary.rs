@@ -28,6 +28,8 @@ pub struct Totals {
     pub results: u64,
     /// The rows of people in conversations.
     pub participants: u64,
+    /// The topics that are not [compact](Topic::is_compact), including deleted ones.
+    pub old_topics: u64,
     pub(crate) weight: u64,
     pub(crate) encoded_bytes: u64,
 }
@@ -35,20 +37,35 @@ pub struct Totals {
 /// One topic's contribution to the [`Summary`]: its share of the totals, and its sort keys in the sorted sets.
 #[derive(Clone, Copy, Default)]
 pub(super) struct SummaryRow {
-    totals: Totals,
+    pub totals: Totals,
     due_ms: Option<u64>,
     aged_ms: Option<u64>,
     deleted_ms: Option<u64>,
     done_ms: Option<u64>,
     result_ms: Option<u64>,
+    retention_index: Option<u64>,
+    merged: Option<Deleter>,
     /// The index of the last log entry that wrote to the topic. `None` for a deleted or hidden topic.
     written: Option<Reverse<u64>>,
     listed: Places,
 }
 
+/// What would delete a topic's old records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Deleter {
+    OwnLimits,
+    ClusterRetention,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
     pub totals: Totals,
+    /// An estimate of the weight of all records that were deleted since this summary was built.
+    pub deleted_weight: u64,
+    /// The topics with records that the cluster's retention can delete, by [`Topic::retention_index`].
+    pub retained: BTreeSet<(u64, Arc<str>)>,
+    /// The topics whose oldest span is merged, although something could delete a part of it.
+    pub merged: BTreeSet<(Deleter, Arc<str>)>,
     /// The topics whose records expire, by the time of the next expiry.
     pub due: BTreeSet<(u64, Arc<str>)>,
     /// The topics whose records expire by cluster time, sorted by their next expiry.
@@ -69,6 +86,23 @@ pub(super) struct Summary {
     pub people: ConversationIndex,
 }
 
+impl Totals {
+    pub(super) fn replace_share(&mut self, old: Self, new: Self) {
+        let sum = |of: fn(Self) -> u64| of(*self) + of(new) - of(old);
+        *self = Self {
+            records: sum(|totals| totals.records),
+            tracked_records: sum(|totals| totals.tracked_records),
+            limited_records: sum(|totals| totals.limited_records),
+            open_jobs: sum(|totals| totals.open_jobs),
+            results: sum(|totals| totals.results),
+            participants: sum(|totals| totals.participants),
+            old_topics: sum(|totals| totals.old_topics),
+            weight: sum(|totals| totals.weight),
+            encoded_bytes: sum(|totals| totals.encoded_bytes),
+        };
+    }
+}
+
 impl SummaryRow {
     pub(super) fn from_topic(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.next_expiry_ms(), topic.uncounted_downtime_ms());
@@ -83,6 +117,7 @@ impl SummaryRow {
                 open_jobs: if is_counted { topic.estimate_open_jobs() } else { 0 },
                 results: topic.table().map_or(0, RowTable::result_count),
                 participants: topic.participant_count(),
+                old_topics: u64::from(!topic.is_compact()),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -96,6 +131,12 @@ impl SummaryRow {
                 .table()
                 .and_then(RowTable::oldest_result)
                 .map(|row| row.clock_ms),
+            retention_index: topic.retention_index(),
+            merged: match topic.merged_oldest_span() {
+                Some(_) if topic.settings().is_none() => Some(Deleter::ClusterRetention),
+                Some(_) if topic.has_age_or_size_limit() => Some(Deleter::OwnLimits),
+                _ => None,
+            },
             listed: Places::of(name, topic),
             written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
         }
@@ -122,17 +163,9 @@ impl Summary {
     /// Updates everything but `people`.
     fn update_sums(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
         const MAX_LATEST_TOPICS: usize = 4 * STATUS_TOPICS;
-        let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
-        self.totals = Totals {
-            records: sum(|totals| totals.records),
-            tracked_records: sum(|totals| totals.tracked_records),
-            limited_records: sum(|totals| totals.limited_records),
-            open_jobs: sum(|totals| totals.open_jobs),
-            results: sum(|totals| totals.results),
-            participants: sum(|totals| totals.participants),
-            weight: sum(|totals| totals.weight),
-            encoded_bytes: sum(|totals| totals.encoded_bytes),
-        };
+        self.totals.replace_share(old.totals, new.totals);
+        reindex(&mut self.retained, name, old.retention_index, new.retention_index);
+        reindex(&mut self.merged, name, old.merged, new.merged);
         reindex(
             &mut self.due,
             name,
@@ -157,7 +190,12 @@ impl Summary {
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
         let old = SummaryRow::from_topic(name, topic);
+        let (records, deleted) = (topic.records(), topic.deleted_count());
         let result = change(topic);
+        let removed = topic.deleted_count().saturating_sub(deleted).min(records);
+        if removed > 0 {
+            self.deleted_weight += removed * (old.totals.weight / records);
+        }
         self.update(name, old, SummaryRow::from_topic(name, topic));
         result
     }

@@ -26,6 +26,12 @@ pub(super) enum ScrubTarget {
     /// bound of its Lamport clock. The files in [`FileRepairer::kept`] are checked in the same step.
     Small,
     Cut,
+    FullCheckpoint,
+    /// A part of the locator that begins at the entry `first_index`.
+    Locator {
+        first_index: u64,
+        part: usize,
+    },
     /// The index segment that begins at this entry.
     IndexSegment(u64),
     /// The summary of the log's segment that begins at this entry.
@@ -66,8 +72,8 @@ impl FileRepairer {
         }
     }
 
-    /// Lists the parts to check: the small files, the snapshot, each saved index segment and each log segment's
-    /// summary.
+    /// Lists the parts to check: the small files, the snapshot, the full checkpoint, each saved index segment, the locators
+    /// and each log segment's summary.
     pub(super) fn parts(&self) -> Vec<ScrubTarget> {
         let summaries = self
             .replica
@@ -87,8 +93,15 @@ impl FileRepairer {
             .segments()
             .map(|meta| meta.first_index)
             .filter(|first| !unsaved.contains(first));
-        [ScrubTarget::Small, ScrubTarget::Cut]
+        let locators = self.replica.index.locators.current();
+        let locator_files = locators.intact.iter().filter(|locator| locator.path.is_some());
+        let locator_parts = locator_files.flat_map(|locator| {
+            let first_index = locator.coverage.first_index;
+            (0..locator.part_count()).map(move |part| ScrubTarget::Locator { first_index, part })
+        });
+        [ScrubTarget::Small, ScrubTarget::Cut, ScrubTarget::FullCheckpoint]
             .into_iter()
+            .chain(locator_parts)
             .chain(saved.map(ScrubTarget::IndexSegment))
             .chain(summaries)
             .collect()
@@ -106,6 +119,14 @@ impl FileRepairer {
             ScrubTarget::IndexSegment(first) => runtime::blocking(move || index.scrub_segment(first))
                 .await
                 .flatten(),
+            ScrubTarget::FullCheckpoint => runtime::blocking(move || index.scrub_full_checkpoint())
+                .await
+                .flatten(),
+            ScrubTarget::Locator { first_index, part } => {
+                runtime::blocking(move || index.scrub_locator(first_index, part))
+                    .await
+                    .flatten()
+            }
             ScrubTarget::Cut => match runtime::blocking(move || index.scrub_cut()).await.flatten() {
                 Err(error) if is_lost_snapshot(&error) => {
                     let repaired = cut::repair(&self.replica, &self.repairs).await;

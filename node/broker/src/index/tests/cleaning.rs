@@ -1,4 +1,4 @@
-//! Tests log cleaning with random histories in log format 2. At any step of cleaning, the node can restart, lose index
+//! Tests log cleaning with random histories up to the newest log format. At any step of cleaning, the node can restart, lose index
 //! files or start from a snapshot. Its state must still equal the state of a node that applied every entry, and every
 //! stored record must still be in its log.
 
@@ -7,18 +7,24 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use wiber_protocol::{
     record::{Delay, Extras},
     topic_op::{Discard, Setting, TopicOp},
-    upkeep::{ClusterLimits, Copied, Upkeep},
+    upkeep::{ClusterLimits, Copied, HISTORY_FORMAT, Upkeep},
 };
-use wiber_state::{DELETED_TOPIC_TTL_MS, UsageSurvey};
+use wiber_state::{DELETED_TOPIC_TTL_MS, LogUsage, UsageSurvey};
 
 use super::*;
 use crate::{
     read::live::LiveReader,
     upkeep::{
-        cleaning::{CleaningRound, Plan, decide},
+        cleaning::{
+            CleaningRound, Plan, decide,
+            survey::{LocatorSurvey, measured},
+        },
+        locators::locate,
         timers,
     },
 };
+
+const TOPICS: [&str; 4] = ["a", "b", "dm:c", "plain"];
 
 struct CleaningFixture {
     rng: StdRng,
@@ -28,6 +34,7 @@ struct CleaningFixture {
     /// Every record that was ever stored, by topic and offset.
     published: BTreeMap<(Arc<str>, u64), (Record, u64)>,
     clock_ms: u64,
+    reaches_format_8: bool,
 }
 
 impl CleaningFixture {
@@ -96,7 +103,7 @@ impl CleaningFixture {
     }
 
     fn random_record(&mut self) -> Record {
-        let topic = ["a", "b", "dm:c", "plain"][self.rng.random_range(0..4)];
+        let topic = TOPICS[self.rng.random_range(0..TOPICS.len())];
         let extras = if topic == "plain" || !self.model.state.is_format_2() {
             Extras::default()
         } else if topic == "b" && self.rng.random_ratio(3, 4) {
@@ -136,12 +143,71 @@ impl CleaningFixture {
         }
     }
 
+    /// Makes the missing locators, and merges the newest ones into a file.
+    fn locate_all(&self) {
+        let (reader, state) = (self.reader(), &self.node.state);
+        let (index, locators) = (&reader.index, &reader.index.locators);
+        let sealed = state
+            .index
+            .segments()
+            .map(|meta| meta.first_index..meta.last.index + 1);
+        for entries in sealed.chain(std::iter::once(state.index.sealed_end()..state.next_index())) {
+            while let Some(gap) = locators.current().gaps(entries.clone()).pop() {
+                index
+                    .replace_locators(&[], locate(&reader, gap, 1).unwrap())
+                    .unwrap();
+            }
+        }
+        if let Some(inputs) = locators
+            .current()
+            .starting_at(state.index.first_index())
+            .last_chunk::<3>()
+        {
+            let mut next = Some(Merge::begin(index.clone(), inputs.to_vec(), Destination::Disk).unwrap());
+            while let Some(merge) = next {
+                next = merge.step().unwrap();
+            }
+        }
+    }
+
+    /// Switches to log format 8, or makes a topic compact, or writes a full checkpoint.
+    fn take_step_of_format_8(&mut self) {
+        if self.model.state.log_format() < HISTORY_FORMAT {
+            self.commit_upkeep(Upkeep::Format(HISTORY_FORMAT, ClusterLimits::default()));
+        } else if self.rng.random() {
+            let topic = TOPICS[self.rng.random_range(0..TOPICS.len())];
+            self.commit_upkeep(Upkeep::Compact(vec![topic.into()]));
+        } else if let Some(last_index) = self.node.index.full_checkpoint_due(0)
+            && let Err(error) = self.node.index.write_full_checkpoint(last_index)
+        {
+            assert_eq!(
+                error.kind(),
+                io::ErrorKind::NotFound,
+                "only a removed segment is an obstacle"
+            );
+        }
+    }
+
+    /// Measures all sealed segments.
+    fn survey(&self) -> Vec<(u64, LogUsage)> {
+        self.locate_all();
+        let (reader, state) = (self.reader(), &self.node.state);
+        let locators = &reader.index.locators;
+        for locator in &locators.current().intact {
+            let mut next = Some(LocatorSurvey::new(reader.clone(), locator.clone()));
+            while let Some(survey) = next {
+                next = survey.step();
+            }
+        }
+        let mut survey = UsageSurvey::new(state);
+        while survey.step(state) {}
+        survey.finish(|meta| measured(&locators.current(), meta))
+    }
+
     /// Runs one step of log cleaning, as a newly elected leader would. Commits a publish between planning the step and
     /// committing it.
     fn clean(&mut self) {
-        let mut survey = UsageSurvey::new(&self.node.state);
-        while survey.step(&self.node.state) {}
-        let step = match decide(&survey.finish(), 0) {
+        let step = match decide(&self.survey(), 0) {
             None => return,
             Some(Plan::Cut(last_index)) => Upkeep::Cut { last_index },
             Some(Plan::Copy(last)) => Upkeep::Chunk(
@@ -215,6 +281,7 @@ impl CleaningFixture {
             (state.usage(), state.next_work_ms()),
             (model.usage(), model.next_work_ms())
         );
+        self.locate_all();
         let reader = self.reader();
         let mut live: Vec<Copied> = state
             .upkeep
@@ -240,9 +307,21 @@ impl CleaningFixture {
             ..
         } in live
         {
+            let chunk = state.upkeep.chunks.chunk_covering(origin.log_index);
+            let topic = state.topics.get(&record.topic).unwrap();
+            if !topic.is_compact() {
+                assert_eq!(state.chunk_of(&record.topic, offset), chunk);
+            }
+            let wanted = WantedRows {
+                topic: TopicKey::new(&record.topic, topic.created_index),
+                addresses: topic.created_index..topic.last_log_index + 1,
+                offsets: offset..offset + 1,
+                limit: 1,
+            };
+            let rows = reader.index.find_rows(&reader.index.locators.current(), &wanted);
             assert_eq!(
-                state.chunk_of(&record.topic, offset),
-                state.upkeep.chunks.chunk_covering(origin.log_index)
+                rows.containing(offset).map(|row| row.placed.entry),
+                Some(chunk.map_or(origin.log_index, |chunk| chunk.entry))
             );
             assert_eq!(
                 self.published[&(record.topic.clone(), offset)],
@@ -277,13 +356,11 @@ impl CleaningFixture {
                 self.replace_node();
                 self.check();
             }
+            59..66 if self.reaches_format_8 && self.model.next_index > 100 => self.take_step_of_format_8(),
             58 => self
                 .node
                 .index
-                .remove(
-                    self.node.index.saved_segments().unwrap().into_iter().step_by(2),
-                    false,
-                )
+                .remove(self.node.index.saved_segments().unwrap().into_iter().step_by(2))
                 .unwrap(),
             _ => {
                 let records = (0..self.rng.random_range(1..6))
@@ -308,6 +385,7 @@ fn restarts_and_snapshots_at_every_step_of_cleaning_change_nothing() {
             model: Model::new(),
             published: BTreeMap::new(),
             clock_ms: 0,
+            reaches_format_8: seed % 2 == 0,
         };
         let case = (0..400).fold(case, |case, _| case.run_random_step());
         case.check();

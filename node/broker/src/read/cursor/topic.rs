@@ -223,7 +223,7 @@ impl TopicCursor {
         }
         match state.find_selected(&self.topic, &unread, MAX_LOOKUP_ENTRIES) {
             FoundEntries::Positions(positions) => Some((unread, positions)),
-            FoundEntries::InFile(_) => None,
+            FoundEntries::InFile(_) | FoundEntries::Unlisted => None,
         }
     }
 }

@@ -9,7 +9,7 @@ use wiber_state::{
 };
 
 use super::{Committed, FetchError, decode_accepted_records, entry_in_memory, invalid_data_error};
-use crate::{read::live::LiveReader, replica::Replica};
+use crate::{platform::runtime, read::live::LiveReader, replica::Replica};
 
 /// The number of bytes that one step of a log scan reads. The log is scanned where the index cannot find the matches.
 const SCAN_BYTES: usize = 128 << 10;
@@ -83,9 +83,32 @@ impl Replica {
                 if found.is_end {
                     return Ok(found);
                 }
+            } else {
+                tokio::task::yield_now().await;
+                continue;
             }
+            place.next_index = Box::pin(self.skip_unmatched(pattern, place.next_index)).await?;
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Returns the address from which to search for `pattern` instead of `from`, because the locators have no matching
+    /// record before it.
+    async fn skip_unmatched(&self, pattern: &Pattern, from: u64) -> io::Result<u64> {
+        let locators = self.index.locators.current();
+        let entries = {
+            let state = self.state.read();
+            let start = from.max(state.index.first_index());
+            let gaps = locators.gaps(start..state.index.sealed_end());
+            let end = gaps.first().map_or(state.index.sealed_end(), |gap| gap.start);
+            // The records from before the cut have copies before the entry that ordered it.
+            if start >= end || from < start && Some(end) <= state.upkeep.cut_entry {
+                return Ok(from);
+            }
+            start..end
+        };
+        let (index, pattern) = (self.index.clone(), pattern.clone());
+        runtime::blocking(move || index.next_address(&locators, &pattern, from, entries)).await
     }
 
     /// Does one step of the search. A step covers one index segment, one chunk (a block of records that log cleaning
@@ -118,17 +141,17 @@ impl Replica {
             ..of_entries((Vec::new(), next))
         };
         let is_in_memory = matches!(found, MatchingLookup::Here { .. });
+        let wanted = pattern.clone();
         let read = move |reader: &LiveReader| {
             Ok(match found {
                 MatchingLookup::Here { entries, next } => of_entries((entries, next)),
-                MatchingLookup::InSegment {
-                    tables,
-                    segment_ranges,
-                } => of_entries(reader.index.tables_of(tables)?.find_matching_entries(
-                    &segment_ranges,
-                    from.max(uncleaned),
-                    limit,
-                )),
+                MatchingLookup::InSegment(tables) => {
+                    of_entries(reader.index.contents_of(tables)?.find_matching_entries(
+                        &wanted,
+                        from.max(uncleaned),
+                        limit,
+                    ))
+                }
                 MatchingLookup::InChunk(chunk) => {
                     of_records(reader.live_records_in_chunk(chunk)?, chunk.last_index + 1)
                 }

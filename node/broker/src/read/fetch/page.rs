@@ -45,9 +45,10 @@ pub(super) struct Page {
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
     pub collector: Option<Box<MatchCollector>>,
-    /// The index that provides the locators (files with each record's position) for this page. `None` if the page must
-    /// read whole entries, for example in a text search.
+    /// Set if the page may read single records. `None` if it must read whole entries, for example in a text search.
     pub index: Option<Arc<Index>>,
+    /// Set if the next record lies somewhere in these entries, which have no locator yet.
+    pub unlocated: Option<Range<u64>>,
 }
 
 impl Page {
@@ -60,6 +61,7 @@ impl Page {
             records: Vec::new(),
             collector: None,
             index: None,
+            unlocated: None,
         }
     }
 
@@ -141,10 +143,7 @@ impl Page {
     /// Returns whether it is faster to look the records up in a locator (a file of record positions) than to search
     /// `entry` in memory.
     fn prefers_locator(&self, entry: &Entry) -> bool {
-        let has_rows = |index: &Arc<Index>| {
-            let locator = index.locators.covering(entry.log_id.index);
-            locator.is_some_and(|locator| !locator.is_empty())
-        };
+        let has_rows = |index: &Arc<Index>| index.locators.current().covers(entry.log_id.index);
         self.outlines.lacks_directory(entry) && self.index.as_ref().is_some_and(has_rows)
     }
 
@@ -174,19 +173,20 @@ impl Page {
     /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if that part of the log has
     /// been deleted in the meantime.
     pub(super) fn add_from_disk(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
-        if self.add_located(reader) {
+        let near = match &source {
+            Source::Chunk(place) => Some(place.entry),
+            Source::Entries(FoundEntries::Positions(positions)) => {
+                positions.first().map(|first| first.note.log_index)
+            }
+            Source::Entries(FoundEntries::InFile(range)) => Some(range.segment),
+            Source::Entries(FoundEntries::Unlisted) => None,
+        };
+        if near.is_some_and(|log_index| self.add_spots_near(reader, log_index)) {
             return Ok(());
         }
         match source {
-            Source::Chunk(place) => {
-                let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic)
-                    .map_err(invalid_data_error)?;
-                if self.add_chunk(&chunk)? < chunk.places_from(1).len() {
-                    self.outlines
-                        .put_chunk((place.entry, self.topic.clone(), None), chunk);
-                }
-                Ok(())
-            }
+            Source::Chunk(place) => self.add_chunk_from_disk(reader, place),
+            Source::Entries(FoundEntries::Unlisted) => self.add_unlisted(reader),
             Source::Entries(FoundEntries::Positions(positions)) => self.add_entries(reader, &positions),
             Source::Entries(FoundEntries::InFile(range)) => {
                 let tables = reader.index.tables(range.segment)?;
@@ -196,6 +196,19 @@ impl Page {
                 self.add_entries(reader, &self.unread.retain_selected_positions(positions))
             }
         }
+    }
+
+    fn add_chunk_from_disk(&mut self, reader: &LiveReader, place: ChunkPlace) -> io::Result<()> {
+        if self.add_from_cache(&Source::Chunk(place))? > 0 {
+            return Ok(());
+        }
+        let chunk =
+            SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic).map_err(invalid_data_error)?;
+        if self.add_chunk(&chunk)? < chunk.places_from(1).len() {
+            self.outlines
+                .put_chunk((place.entry, self.topic.clone(), None), chunk);
+        }
+        Ok(())
     }
 
     fn add_entries(&mut self, reader: &LiveReader, mut positions: &[Position]) -> io::Result<()> {

@@ -44,6 +44,15 @@ pub(crate) fn decide(segments: &[(u64, LogUsage)], snapshot_bytes: u64) -> Optio
     first_round(&segments[..=best], snapshot_bytes)
 }
 
+/// Returns how many live bytes a prefix can have that the next plan might choose, or `None` if there is no such prefix.
+/// `dead_bytes` is an estimate for the whole log.
+pub(crate) fn max_useful_live_bytes(dead_bytes: u64, snapshot_bytes: u64, is_forced: bool) -> Option<u64> {
+    /// The estimate may be too low by this factor.
+    const MARGIN: u64 = 2;
+    let worthwhile = (MARGIN * COPIES_PER_DEAD_BYTE * dead_bytes).checked_sub(snapshot_bytes);
+    worthwhile.max(is_forced.then_some(ROUND_PER_SNAPSHOT * snapshot_bytes))
+}
+
 /// Returns whether a part of the log with this `usage` is worth cleaning when a disk is nearly full. The part must have
 /// at least `least_bytes` dead bytes.
 pub(crate) fn is_worth_emergency_cleaning(usage: LogUsage, least_bytes: u64) -> bool {

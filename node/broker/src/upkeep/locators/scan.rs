@@ -1,39 +1,48 @@
-//! Builds a *locator*: an index of where each topic's records are in a range of log entries. The entries must be
-//! applied and flushed. Works step by step, with blocking disk I/O.
+//! Makes the locator of a range of log entries, by reading them. The entries must be applied and flushed, and lie in one
+//! index segment. Blocks on disk I/O.
 
-use std::{collections::HashMap, io, ops::RangeInclusive};
+use std::{collections::BTreeMap, io, ops::Range};
 
+use bytes::Bytes;
 use wiber_protocol::{
     entry::{Entry, EntryKind},
     ids::LogId,
     record::{Skimmed, Undecoded},
     upkeep::{CopyPlace, Upkeep},
 };
-use wiber_state::{State, Tables, Topic, next_lamport};
-use wiber_storage::FramePosition;
+use wiber_state::{PlacedRecords, SegmentContents, Topic, mutant, next_lamport};
+use wiber_storage::{FramePosition, StoredEntry};
 
 use crate::{
-    index::{LocatorDraft, Row, TopicHash},
+    index::{Coverage, Locator, Row, Spot, TopicKey},
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
-/// A topic is *dense* if it has more than this many bytes in an index segment. The index of record positions (the
-/// locator) leaves such topics out. Their readers load whole entries, which wastes little, because much of the data is
-/// theirs.
-pub(super) const DENSE_BYTES: usize = 1 << 20;
-const STEP_BYTES: usize = 1 << 20;
+/// A topic is *dense* once a scan has found this many of its records, if they are at least 1/`DENSE_SHARE` of the scanned
+/// bytes. Its readers load whole entries, which wastes little, so its records share rows.
+fn dense_records() -> usize {
+    if mutant::has_tiny_steps() { 4 } else { 1_024 }
+}
+const DENSE_SHARE: u64 = 64;
+const READ_BYTES: usize = 1 << 20;
 
-pub(super) struct Scan {
-    reader: LiveReader,
-    next_index: u64,
-    /// The last log index of each sealed index segment among the entries.
-    segment_ends: Vec<u64>,
-    /// The tables of the index segment that is being scanned. `None` until that segment is sealed.
-    tables: Option<Tables>,
-    draft: LocatorDraft,
-    /// The number of bytes scanned so far in this segment for each topic, keyed by the topic's tag.
-    topic_bytes: HashMap<u32, usize>,
-    dense_tags: Vec<u32>,
+/// The rows of one topic that a scan has made so far.
+struct TopicDraft {
+    rows: Vec<Row>,
+    encoded_bytes: u64,
+    is_dense: bool,
+    /// Whether the topic has untracked records. The state knows the sizes of all others.
+    needs_sizes: bool,
+}
+
+/// A topic of the entry that is being scanned.
+#[derive(Clone, Copy)]
+struct EntryTopic {
+    /// The position in [`Scan::drafts`].
+    draft: usize,
+    created_index: u64,
+    base_offset: u64,
+    next_offset: u64,
 }
 
 /// The batch of one log entry.
@@ -44,65 +53,103 @@ struct EntryBatch {
     start: usize,
 }
 
-/// Returns the topic `name`, or `None` if it is a queue. A queue loads whole log entries for its deliveries, so the
-/// positions of its records need no index.
-fn non_queue_topic<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
-    state.topics.get(name).filter(|topic| !topic.deletes_done())
+/// What the log does not store with a record.
+#[derive(Clone, Copy)]
+struct Numbering {
+    offset: u64,
+    base_offset: u64,
+    origin: LogId,
+    lamport: u64,
 }
 
-impl Scan {
-    /// Starts a scan of `entries`, which are sealed index segments or a part of the growing one. If this function or a
-    /// later step fails with `NotFound`, the entries have been deleted.
-    pub(super) fn new(reader: LiveReader, entries: RangeInclusive<u64>) -> io::Result<Self> {
-        let segment_ends = (reader.state.read().index.segments())
-            .map(|meta| meta.last.index)
-            .filter(|end| entries.contains(end))
-            .collect();
-        let (first, last) = entries.into_inner();
-        let place = reader.log.places_of(&reader.log.read(last, last + 1, 0)?)?.pop();
-        let last = place.ok_or_else(|| entry_deleted_error(last))?;
-        Ok(Self {
-            draft: LocatorDraft::new(first, last, reader.log.hash_at(last)?),
-            reader,
-            next_index: first,
-            segment_ends,
-            tables: None,
-            topic_bytes: HashMap::new(),
-            dense_tags: Vec::new(),
-        })
+struct Scan<'a> {
+    reader: &'a LiveReader,
+    /// `None` until the index segment is sealed.
+    contents: Option<SegmentContents>,
+    topics: BTreeMap<TopicKey, usize>,
+    drafts: Vec<TopicDraft>,
+    /// The name of the node that received the previous record.
+    node: Bytes,
+    log_bytes: u64,
+    has_copies: bool,
+}
+
+/// Makes a locator of the first of `entries`, about `max_bytes` of them. Stops before an entry that cannot be read, and
+/// fails if that is the first one. The error is `NotFound` if the entry has been deleted.
+pub(crate) fn locate(reader: &LiveReader, entries: Range<u64>, max_bytes: u64) -> io::Result<Locator> {
+    let mut scan = Scan {
+        reader,
+        contents: None,
+        topics: BTreeMap::new(),
+        drafts: Vec::new(),
+        node: Bytes::new(),
+        log_bytes: 0,
+        has_copies: false,
+    };
+    let mut last = scan.add_entries(read(reader, entries.clone())?)?;
+    while last.index + 1 < entries.end
+        && scan.log_bytes < max_bytes
+        // The next scan begins with the unreadable entry, and reports the error.
+        && let Ok(stored) = read(reader, last.index + 1..entries.end)
+    {
+        last = scan.add_entries(stored)?;
+    }
+    let applied = reader.state.read().applied;
+    let coverage = Coverage {
+        first_index: entries.start,
+        last_index: last.index,
+        last_position: last.position,
+        log_hash: reader.log.hash_at(last)?,
+        applied: applied.ok_or_else(|| entry_deleted_error(last.index))?,
+        log_bytes: scan.log_bytes,
+        has_copies: scan.has_copies,
+    };
+    let topics = scan.topics.into_iter().map(|(key, draft)| {
+        let mut rows = std::mem::take(&mut scan.drafts[draft].rows);
+        rows.sort_by_key(|row| (row.placed.offsets.end, row.placed.address));
+        (key, rows)
+    });
+    Ok(Locator::in_memory(&coverage, topics))
+}
+
+/// Reads at least the first of `entries`, even if a later one is damaged.
+fn read(reader: &LiveReader, entries: Range<u64>) -> io::Result<Vec<(FramePosition, StoredEntry)>> {
+    let stored = (reader.log.read(entries.start, entries.end, READ_BYTES))
+        .or_else(|_| reader.log.read(entries.start, entries.start + 1, 0))?;
+    if stored.first().is_none_or(|first| first.index != entries.start) {
+        return Err(entry_deleted_error(entries.start));
+    }
+    Ok(reader.log.places_of(&stored)?.into_iter().zip(stored).collect())
+}
+
+impl TopicDraft {
+    fn add(&mut self, row: Row) {
+        if !(self.is_dense && self.rows.last_mut().is_some_and(|last| last.try_join(&row))) {
+            self.rows.push(row);
+        }
     }
 
-    /// Scans the next few log entries. After the last entry, saves the resulting index (the locator) and returns
-    /// `None`.
-    pub(super) fn step(mut self) -> io::Result<Option<Self>> {
-        let end = self.draft.locator.last.index + 1;
-        let stored = self.reader.log.read(self.next_index, end, STEP_BYTES)?;
-        if stored.first().is_none_or(|first| first.index != self.next_index) {
-            return Err(entry_deleted_error(self.next_index));
+    fn make_dense(&mut self) {
+        self.is_dense = true;
+        for row in std::mem::take(&mut self.rows) {
+            self.add(Row { spot: None, ..row });
         }
-        for (place, stored) in self.reader.log.places_of(&stored)?.into_iter().zip(stored) {
+    }
+}
+
+impl Scan<'_> {
+    /// Returns the place of the last entry.
+    fn add_entries(&mut self, entries: Vec<(FramePosition, StoredEntry)>) -> io::Result<FramePosition> {
+        let mut last = FramePosition::default();
+        for (place, stored) in entries {
+            self.log_bytes += stored.bytes.len() as u64;
             self.add_entry(
                 &Entry::decode_stored(stored.bytes).map_err(invalid_data_error)?,
                 place,
             )?;
-            if self.segment_ends.binary_search(&self.next_index).is_ok() {
-                self.end_segment();
-            }
-            self.next_index += 1;
+            last = place;
         }
-        if self.next_index < end {
-            return Ok(Some(self));
-        }
-        self.end_segment();
-        self.reader.index.save_locator(self.draft).map(|()| None)
-    }
-
-    fn end_segment(&mut self) {
-        self.dense_tags.sort_unstable();
-        self.draft.end_segment(&self.dense_tags);
-        self.dense_tags.clear();
-        self.topic_bytes.clear();
-        self.tables = None;
+        Ok(last)
     }
 
     fn add_entry(&mut self, entry: &Entry, place: FramePosition) -> io::Result<()> {
@@ -119,51 +166,88 @@ impl Scan {
         let placed = EntryBatch { place, batch, start };
         match copies {
             Some(copies) => self.add_copies(&placed, &records, &copies),
-            None => self.add_originals(&placed, &records, entry.log_id)?,
+            None => self.add_originals(&placed, &records, entry.log_id),
+        }
+    }
+
+    fn entry_topic(&mut self, name: &str, topic: &Topic, base_offset: u64) -> EntryTopic {
+        let draft = self.topics.entry(TopicKey::new(name, topic.created_index));
+        let draft = *draft.or_insert_with(|| {
+            self.drafts.push(TopicDraft {
+                rows: Vec::with_capacity(1),
+                encoded_bytes: 0,
+                // A queue loads whole entries for its deliveries.
+                is_dense: topic.deletes_done(),
+                needs_sizes: false,
+            });
+            self.drafts.len() - 1
+        });
+        self.drafts[draft].needs_sizes = topic.has_spans();
+        EntryTopic {
+            draft,
+            created_index: topic.created_index,
+            base_offset,
+            next_offset: base_offset,
+        }
+    }
+
+    fn add_copies(
+        &mut self,
+        placed: &EntryBatch,
+        records: &[Undecoded],
+        copies: &[CopyPlace],
+    ) -> io::Result<()> {
+        self.has_copies = true;
+        let mut topics = vec![None; placed.batch.names().len()];
+        for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {
+            let topic = *topics[record.topic].get_or_insert_with(|| {
+                let name = &placed.batch.names()[record.topic];
+                let state = self.reader.state.read();
+                Some(self.entry_topic(name, state.topics.get(name)?, 0))
+            });
+            if let Some(topic) = topic.filter(|topic| topic.created_index <= copy.origin.log_index) {
+                let numbering = Numbering {
+                    offset: copy.offset,
+                    base_offset: copy.offset,
+                    origin: LogId {
+                        term: copy.term,
+                        index: copy.origin.log_index,
+                    },
+                    lamport: record.lamport,
+                };
+                self.add(placed, record, topic.draft, numbering)?;
+            }
         }
         Ok(())
     }
 
-    fn add_copies(&mut self, placed: &EntryBatch, records: &[Undecoded], copies: &[CopyPlace]) {
-        let mut topics = vec![None; placed.batch.names().len()];
-        for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {
-            let topic = topics[record.topic].get_or_insert_with(|| {
-                let name = &placed.batch.names()[record.topic];
-                let created_index = non_queue_topic(&self.reader.state.read(), name)?.created_index;
-                Some((self.draft.locator.hash(name, created_index), created_index))
-            });
-            let origin = LogId {
-                term: copy.term,
-                index: copy.origin.log_index,
-            };
-            if let Some((hash, _)) = topic.filter(|(_, created_index)| *created_index <= origin.index) {
-                self.add(placed, record, (hash, copy.offset), (origin, record.lamport));
-            }
-        }
-    }
-
-    /// Adds newly published records (not copies made by log cleaning) to the index being built. Computes their offsets
-    /// and Lamport times in the same way as `apply`.
+    /// Adds newly published records. Computes their offsets and Lamport times in the same way as `apply`.
     fn add_originals(&mut self, placed: &EntryBatch, records: &[Undecoded], origin: LogId) -> io::Result<()> {
-        let (state, note) = self.reader.entry_note(origin.index, &mut self.tables)?;
+        let (state, note) = self.reader.entry_note(origin.index, &mut self.contents)?;
         let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();
         accepted.retain(|(ordinal, _)| note.rejected.binary_search(ordinal).is_err());
         let mut topics = vec![None; placed.batch.names().len()];
         for (_, record) in &accepted {
             topics[record.topic].get_or_insert_with(|| {
                 let name = &placed.batch.names()[record.topic];
-                let topic = non_queue_topic(&state, name)?;
-                let offset = topic.base_offset(origin.index, self.tables.as_ref())?;
-                Some((self.draft.locator.hash(name, topic.created_index), offset))
+                let topic = state.topics.get(name)?;
+                let base_offset = topic.base_offset(name, origin.index, self.contents.as_ref())?;
+                Some(self.entry_topic(name, topic, base_offset))
             });
         }
         drop(state);
         let mut lamport = note.lamport_before;
         for (_, record) in accepted {
             lamport = next_lamport(lamport, record.lamport);
-            if let Some(Some((hash, offset))) = &mut topics[record.topic] {
-                self.add(placed, record, (*hash, *offset), (origin, lamport));
-                *offset += 1;
+            if let Some(Some(topic)) = &mut topics[record.topic] {
+                let numbering = Numbering {
+                    offset: topic.next_offset,
+                    base_offset: topic.base_offset,
+                    origin,
+                    lamport,
+                };
+                self.add(placed, record, topic.draft, numbering)?;
+                topic.next_offset += 1;
             }
         }
         Ok(())
@@ -173,28 +257,44 @@ impl Scan {
         &mut self,
         placed: &EntryBatch,
         record: &Undecoded,
-        (topic, offset): (TopicHash, u64),
-        (origin, lamport): (LogId, u64),
-    ) {
-        let topic_bytes = self.topic_bytes.entry(topic.tag).or_default();
-        if *topic_bytes > DENSE_BYTES {
-            return;
+        draft: usize,
+        numbering: Numbering,
+    ) -> io::Result<()> {
+        let (batch, draft) = (&placed.batch, &mut self.drafts[draft]);
+        draft.encoded_bytes += record.bytes.len() as u64;
+        if !draft.is_dense
+            && draft.rows.len() >= dense_records()
+            && draft.encoded_bytes * DENSE_SHARE >= self.log_bytes
+        {
+            draft.make_dense();
         }
-        // Cap the size that is counted for a record. Otherwise one large record, such as an attachment, could push its
-        // topic over `DENSE_BYTES`, which would leave the topic out of the index.
-        *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
-        if *topic_bytes > DENSE_BYTES {
-            self.dense_tags.push(topic.tag);
-        }
-        let row = Row {
-            offset,
-            place: placed.place,
-            bytes: placed.start + record.bytes.start..placed.start + record.bytes.end,
-            checksum: topic.checksum(&placed.batch.bytes()[record.bytes.clone()]),
-            lamport_gain: lamport.wrapping_sub(record.lamport),
-            origin,
-            node: self.draft.node_number(&placed.batch.names()[record.node]),
-        };
-        self.draft.add(topic, &row);
+        let spot = (!draft.is_dense).then(|| {
+            let node = batch.names()[record.node].as_bytes();
+            if self.node != node {
+                self.node = Bytes::copy_from_slice(node);
+            }
+            Spot {
+                position: placed.place.position,
+                bytes: placed.start + record.bytes.start..placed.start + record.bytes.end,
+                checksum: crc32c::crc32c(&batch.bytes()[record.bytes.clone()]),
+                lamport_gain: numbering.lamport.wrapping_sub(record.lamport),
+                term: numbering.origin.term,
+                node: self.node.clone(),
+            }
+        });
+        let bytes = (draft.needs_sizes).then(|| batch.stored_bytes(record));
+        draft.add(Row {
+            placed: PlacedRecords {
+                offsets: numbering.offset..numbering.offset + 1,
+                count: 1,
+                bytes: bytes.transpose().map_err(invalid_data_error)?.unwrap_or(0) as u64,
+                address: numbering.origin.index,
+                entry: placed.place.index,
+            },
+            base_offset: numbering.base_offset,
+            time_ms: record.corrected_us / 1_000,
+            spot,
+        });
+        Ok(())
     }
 }

@@ -40,13 +40,13 @@ fn is_among(path: &Path, names: &[&str]) -> bool {
     names.iter().any(|name| path.ends_with(name))
 }
 
-/// Returns the file's extension if its name is a number, and otherwise its name.
+/// Returns the file's extension if its name is a number or a range, and otherwise its name.
 fn kind_of(path: &Path) -> &str {
     let name = path
         .file_name()
         .and_then(|name| name.to_str())
         .unwrap_or_default();
-    name.trim_start_matches(|letter: char| letter.is_ascii_digit())
+    name.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '-')
 }
 
 impl Host {
@@ -130,6 +130,8 @@ impl Host {
                 .index
                 .segments()
                 .any(|meta| Some(meta.first_index) == number),
+            // A node rebuilds these under other names, or only when they are due again.
+            "checkpoint" | ".locator" => !matches!(file.harm, FileDamage::Deleted),
             ".sum" => (replica.log().segments().iter().rev().skip(1)).any(|(base, _)| Some(*base) == number),
             _ => !is_among(&file.path, &OPTIONAL_FILES) || file.run == self.runs.load(Relaxed),
         };

@@ -20,7 +20,7 @@ const MAX_READ_BYTES: u64 = 12_000;
 
 struct Case<'a> {
     cluster: &'a Cluster,
-    /// The lines of each topic, as read without the files that index the records' positions (locators).
+    /// The lines of each topic, as read before any fault.
     expected: Vec<Vec<String>>,
 }
 
@@ -88,18 +88,16 @@ impl<'a> Case<'a> {
             cluster,
             expected: Vec::new(),
         };
-        sleep(LOCATOR_REBUILD_TIME).await;
-        cluster.hosts[0].set_free_bytes(Some(100 << 20));
-        sleep(LOCATOR_REBUILD_TIME).await;
-        assert!(
-            case.files(".tmp").is_empty(),
-            "locators stay on a nearly full disk"
-        );
-        let (expected, bytes) = read_all(cluster).await;
-        assert!(bytes > 3 * MAX_READ_BYTES, "{bytes}");
-        case.expected = expected;
-        cluster.hosts[0].set_free_bytes(None);
-        case.assert_recovers("a nearly full disk").await;
+        case.expected = read_all(cluster).await.0;
+        for (topic, lines) in case.expected.iter().enumerate().skip(3) {
+            let has_round =
+                |(round, line): (usize, &String)| line.contains(&format!("round {round} of {topic}-"));
+            assert_eq!(
+                lines.iter().enumerate().filter(|line| has_round(*line)).count(),
+                ROUNDS
+            );
+        }
+        case.assert_recovers("the first writes").await;
         case
     }
 
@@ -149,7 +147,7 @@ fn damaged_and_missing_locators_are_written_again() {
     let failure = failure(0, async |case| {
         let (disk, dice) = (case.cluster.hosts[0].disk(), Dice::new(0, "locators", 0));
         for round in 0..8 {
-            for (path, mut bytes) in case.files(".tmp") {
+            for (path, mut bytes) in case.files(".locator") {
                 let at = dice.index(bytes.len());
                 match round / 2 {
                     0 => bytes[at] ^= 1,
@@ -173,10 +171,10 @@ fn damaged_and_missing_locators_are_written_again() {
 #[test]
 fn locators_follow_erasure_and_snapshots_and_stale_ones_are_deleted() {
     let mut foreign = BTreeMap::new();
-    assert_eq!(failure(1, async |case| foreign = case.files(".tmp")), None);
+    assert_eq!(failure(1, async |case| foreign = case.files(".locator")), None);
     let failure = failure(2, async |case| {
         let is_gone = |files: &BTreeMap<_, _>| {
-            case.files(".tmp")
+            case.files(".locator")
                 .values()
                 .all(|now| files.values().all(|old| old != now))
         };
@@ -189,7 +187,7 @@ fn locators_follow_erasure_and_snapshots_and_stale_ones_are_deleted() {
             case.assert_recovers("stale locators").await;
         };
         are_ignored(&foreign).await;
-        let old = case.files(".tmp");
+        let old = case.files(".locator");
         leader(case.cluster).erase().await.expect("the erasure begins");
         case.assert_recovers("an erasure").await;
         assert!(is_gone(&old));
@@ -224,9 +222,9 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
     const TEXT: &[u8] = b"round 6 of 7-";
     let failure = failure(4, async |case| {
         let host = &case.cluster.hosts[0];
-        host.set_free_bytes(Some(100 << 20));
-        sleep(LOCATOR_REBUILD_TIME).await;
-        assert!(case.files(".tmp").is_empty());
+        for path in case.files(".locator").keys() {
+            host.disk().remove(path);
+        }
         // All copies get the same damage, so that no node can repair it.
         let mut damaged = Vec::new();
         for host in case.cluster.hosts.iter() {
@@ -237,14 +235,13 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
                 }
             }
         }
-        host.set_free_bytes(None);
-        sleep(LOCATOR_REBUILD_TIME).await;
+        sleep(3 * LOCATOR_REBUILD_TIME).await;
         // The file name of a locator begins with the indexes of the first and the last log entry that it covers.
         let entries = |path: PathBuf| -> Option<(u64, u64)> {
             let mut parts = path.file_name()?.to_str()?.split(['-', '.']);
             parts.next()?.parse().ok().zip(parts.next()?.parse().ok())
         };
-        let located: Vec<_> = case.files(".tmp").into_keys().filter_map(entries).collect();
+        let located: Vec<_> = case.files(".locator").into_keys().filter_map(entries).collect();
         let gaps = located.windows(2).filter(|pair| pair[0].1 + 1 < pair[1].0);
         let warnings = host.status().map(|status| status.warnings);
         assert_eq!(gaps.count(), 1, "{located:?} {damaged:?} {warnings:?}");
@@ -256,25 +253,22 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
 #[test]
 fn small_segments_share_a_locator() {
     let failure = failure(5, async |mut case| {
-        let count = |case: &Case<'_>| (case.files(".part").len(), case.files(".tmp").len());
+        let count = |case: &Case<'_>| (case.files(".part").len(), case.files(".locator").len());
         let before = count(&case);
         for number in 0..TOPICS * ROUNDS {
             ask(case.cluster, &format!("PUB t{} x", number % TOPICS), 1).await;
         }
-        case.cluster.hosts[0].set_free_bytes(Some(100 << 20));
-        sleep(LOCATOR_REBUILD_TIME).await;
         case.expected = read_all(case.cluster).await.0;
-        case.cluster.hosts[0].set_free_bytes(None);
         case.assert_recovers("small segments").await;
         let after = count(&case);
         let (segments, locators) = (after.0 - before.0, after.1.saturating_sub(before.1));
         assert!(3 * locators < 2 * segments, "{locators} for {segments} segments");
-        let old = case.files(".tmp");
+        let old = case.files(".locator");
         case.restart(ProcessEnd::Kill).await;
-        assert!(old.keys().all(|path| case.files(".tmp").contains_key(path)));
+        assert!(old.keys().all(|path| case.files(".locator").contains_key(path)));
         leader(case.cluster).erase().await.expect("the erasure begins");
         case.assert_recovers("an erasure").await;
-        assert!(old.keys().all(|path| !case.files(".tmp").contains_key(path)));
+        assert!(old.keys().all(|path| !case.files(".locator").contains_key(path)));
     });
     assert_eq!(failure, None);
 }

@@ -14,6 +14,7 @@ mod full_disks;
 mod fuzz;
 mod gateway;
 mod healthy;
+mod history;
 mod hung_disks;
 mod imports;
 mod locators;

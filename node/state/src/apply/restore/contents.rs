@@ -123,6 +123,7 @@ impl State {
         let arrival = Arrival {
             log_index: self.now().log_index,
             segment: self.index.growing.first_index,
+            has_retention: self.upkeep.policy.has_retention(),
             clock_ms: message.clock_ms.min(self.clock_ms),
             downtime_ms: 0,
             is_unsure: false,

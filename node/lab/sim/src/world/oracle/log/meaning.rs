@@ -119,6 +119,8 @@ impl Inner {
                 | Upkeep::FreeDone
                 | Upkeep::MaxEndedJobs(_)
                 | Upkeep::Gap(_) => {}
+                Upkeep::Compact(_) => world.count(Count::TopicsCompacted),
+                Upkeep::Split(_) => world.count(Count::SpansSplit),
                 Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
                     world.count(Count::Cleaned);

@@ -1,0 +1,157 @@
+//! Adds up the saved state: a snapshot or a full checkpoint, and the index segments after it.
+
+use std::{io, sync::Arc};
+
+use wiber_state::{
+    RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Snapshot, SumPurpose, WindowLimits,
+};
+use wiber_storage::DiskFile;
+
+use super::{Damage, Index, file::Header, full_checkpoint::FullCheckpoint, invalid_data_error, not_found};
+
+/// The saved state after some index segments.
+pub(super) struct Sum {
+    pub saved: SavedState,
+    /// The dedup window. It is complete only after [`Self::add_ids`].
+    pub ids: Vec<RememberedId>,
+    /// The sealed segments since the snapshot, oldest first.
+    pub segments: Vec<SegmentMeta>,
+    /// The first entry of the next segment.
+    pub next_index: u64,
+    /// The first entries of the segments that were added one by one.
+    added: Vec<u64>,
+    clock_ms: u64,
+}
+
+/// What to do about a segment's file that is missing or damaged.
+#[derive(Clone, Copy)]
+enum OnDamage {
+    /// The caller must hold the lock `writing`.
+    Rebuild,
+    Fail,
+}
+
+impl Sum {
+    pub(super) fn from_snapshot(snapshot: Snapshot, purpose: SumPurpose) -> io::Result<Self> {
+        let Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        } = snapshot;
+        Ok(Self {
+            next_index: checkpoint.applied.map_or(0, |at| at.index + 1),
+            clock_ms: checkpoint.clock_ms,
+            saved: SavedState::new(checkpoint, deltas, purpose).map_err(invalid_data_error)?,
+            ids,
+            segments: Vec::new(),
+            added: Vec::new(),
+        })
+    }
+
+    pub(super) fn add(&mut self, meta: SegmentMeta, changes: SegmentChanges) -> io::Result<()> {
+        self.saved.add(changes).map_err(invalid_data_error)?;
+        self.next_index = meta.last.index + 1;
+        self.clock_ms = meta.clock_ms;
+        self.added.push(meta.first_index);
+        self.segments.push(meta);
+        Ok(())
+    }
+
+    /// Completes the dedup window. `ids_of` reads the ids of an added segment.
+    pub(super) fn add_ids(
+        &mut self,
+        window: WindowLimits,
+        ids_of: impl Fn(u64) -> io::Result<Vec<RememberedId>>,
+    ) -> io::Result<()> {
+        let is_kept = |id: &RememberedId| !id.is_expired(window.age_ms, self.clock_ms);
+        let mut newest_first: Vec<RememberedId> = Vec::new();
+        let of_segments = self.added.iter().rev().map(|first| ids_of(*first));
+        for ids in of_segments.chain([Ok(std::mem::take(&mut self.ids))]) {
+            let ids = ids?;
+            let wanted = newest_first.len() + ids.len();
+            let room = window.ids - newest_first.len();
+            newest_first.extend(ids.into_iter().rev().take_while(is_kept).take(room));
+            if newest_first.len() < wanted {
+                break;
+            }
+        }
+        newest_first.reverse();
+        self.ids = newest_first;
+        Ok(())
+    }
+}
+
+impl Index {
+    /// Begins a sum with the full checkpoint, if that lies after the snapshot and before the entry `end`.
+    pub(super) fn sum_from_full_checkpoint(&self, end: u64, purpose: SumPurpose) -> io::Result<Option<Sum>> {
+        let cut = self.cut_checkpoint().unwrap_or_default();
+        let is_usable = |full: &FullCheckpoint| {
+            full.snapshot.checkpoint.applied.is_some_and(|at| {
+                Some(at) > cut.applied && at.index < end && self.log.term_of(at.index) == Some(at.term)
+            })
+        };
+        let Some(full) = self.read_full_checkpoint().filter(is_usable) else {
+            return Ok(None);
+        };
+        let mut sum = Sum::from_snapshot(full.snapshot, purpose)?;
+        sum.saved.note_cut(&cut);
+        sum.segments = full.segments;
+        sum.segments.retain(|meta| Some(meta.last) > cut.applied);
+        Ok(Some(sum))
+    }
+
+    /// Returns the saved state just before the log entry `end`, which must be the first of a segment. Rebuilds missing and
+    /// damaged segment files. The caller must hold the lock `writing`.
+    pub(super) fn sum_segments(&self, end: u64, unsaved: &[Arc<SealedSegment>]) -> io::Result<Sum> {
+        self.sum_before(end, unsaved, OnDamage::Rebuild)
+    }
+
+    /// Like [`Self::sum_segments`], but needs no lock, and fails at a missing or damaged file.
+    pub(super) fn sum_intact_segments(&self, end: u64) -> io::Result<Sum> {
+        self.sum_before(end, &[], OnDamage::Fail)
+    }
+
+    fn sum_before(&self, end: u64, unsaved: &[Arc<SealedSegment>], on_damage: OnDamage) -> io::Result<Sum> {
+        let is_covered = self.start_cost.lock().covered.is_some_and(|last| last < end);
+        let full = is_covered.then(|| self.sum_from_full_checkpoint(end, SumPurpose::Snapshot));
+        let mut sum = match full.transpose()?.flatten() {
+            Some(sum) => sum,
+            None => Sum::from_snapshot(self.snapshot()?.unwrap_or_default(), SumPurpose::Snapshot)?,
+        };
+        let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
+        while sum.next_index < end {
+            let (meta, changes) = match in_memory(sum.next_index) {
+                Some(segment) => (
+                    segment.meta.clone(),
+                    SegmentChanges::new(segment.after.clone(), segment.delta.clone()),
+                ),
+                None => self.read_with(on_damage, sum.next_index, |header, file| {
+                    header.changes(file, &sum.saved)
+                })?,
+            };
+            sum.add(meta, changes)?;
+        }
+        if sum.next_index != end {
+            return Err(not_found(format!(
+                "no index segment ends right before entry {end}"
+            )));
+        }
+        sum.add_ids(self.limits.window, |first| match in_memory(first) {
+            Some(segment) => Ok(segment.ids.clone()),
+            None => self.read_with(on_damage, first, Header::ids),
+        })?;
+        Ok(sum)
+    }
+
+    fn read_with<T>(
+        &self,
+        on_damage: OnDamage,
+        first: u64,
+        read: impl Fn(&Header, &dyn DiskFile) -> Result<T, Damage>,
+    ) -> io::Result<T> {
+        match on_damage {
+            OnDamage::Rebuild => self.read_or_rebuild(first, read),
+            OnDamage::Fail => self.read_segment(first, read),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Divides a merged span into the parts that its topic's limits, or the cluster's retention, delete one after the other.
+//!
+//! The log does not keep the replicated clock of a record that cleaning has copied. So a record's age comes from its
+//! timestamp.
+
+use wiber_protocol::upkeep::SpanPart;
+use wiber_state::{Span, SpanSteps, State, Topic};
+
+use crate::index::Row;
+
+/// A split has at most this many parts, and leaves the rest merged. The cluster's retention can concern every topic, so it
+/// gets fewer.
+const MAX_PARTS: usize = 256;
+const MAX_RETAINED_PARTS: usize = 8;
+
+/// The leader's clocks at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Clocks {
+    /// The replicated clock.
+    pub clock_ms: u64,
+    /// Cluster time.
+    pub time_ms: i64,
+}
+
+enum Deleter {
+    OwnLimits {
+        steps: SpanSteps,
+        /// The records up to this time of the topic's clock have expired.
+        expired_ms: Option<u64>,
+        excess_bytes: u64,
+    },
+    /// The last log index of each of retention's steps that is not deleted yet, and of the newest deleted one.
+    Retention { step_ends: Vec<u64> },
+}
+
+pub(super) struct SplitRule {
+    pub span: Span,
+    /// `clock_ms` is by the topic's clock.
+    now: Clocks,
+    deleter: Deleter,
+}
+
+impl SplitRule {
+    /// Returns `None` if the topic's oldest span is not merged.
+    pub(super) fn new(state: &State, topic: &Topic, clocks: Clocks) -> Option<Self> {
+        let span = topic.merged_oldest_span()?;
+        let clock_ms = state.topic_clock_ms(topic, clocks.clock_ms);
+        let deleter = if let Some(settings) = topic.settings() {
+            Deleter::OwnLimits {
+                steps: topic.span_steps(),
+                expired_ms: settings.max_age_ms.and_then(|age| clock_ms.checked_sub(age)),
+                excess_bytes: settings
+                    .max_bytes
+                    .map_or(0, |max| topic.bytes().saturating_sub(max)),
+            }
+        } else {
+            let steps = state.upkeep.ages.expired.iter().chain(&state.upkeep.ages.kept);
+            Deleter::Retention {
+                step_ends: steps.map(|step| step.last_index).collect(),
+            }
+        };
+        Some(Self {
+            span,
+            now: Clocks { clock_ms, ..clocks },
+            deleter,
+        })
+    }
+
+    /// Returns the first parts of the span. `rows` must cover all its offsets, in order.
+    pub(super) fn parts(&self, rows: &[Row]) -> Vec<SpanPart> {
+        let newest_ms = rows.last().map_or(0, |row| row.time_ms);
+        let mut parts: Vec<Span> = Vec::new();
+        let mut total_bytes = 0;
+        for row in rows {
+            let first = parts.last().map_or(self.span.first, |last| last.end());
+            let mut next = self.span_of(row, first, newest_ms);
+            next.clock_ms = next.clock_ms.max(parts.last().map_or(0, |last| last.clock_ms));
+            total_bytes += u64::from(next.bytes);
+            let is_full = parts.len() == self.max_parts();
+            match parts.last_mut() {
+                Some(last) if self.go_together(*last, next, total_bytes) => last.join(next),
+                _ if is_full => break,
+                _ => parts.push(next),
+            }
+        }
+        let part = |span: Span| SpanPart {
+            first: span.first,
+            count: span.count,
+            bytes: span.bytes,
+            clock_ms: span.clock_ms,
+            address: span.segment,
+        };
+        parts.into_iter().map(part).collect()
+    }
+
+    fn max_parts(&self) -> usize {
+        match self.deleter {
+            Deleter::OwnLimits { .. } => MAX_PARTS,
+            Deleter::Retention { .. } => MAX_RETAINED_PARTS,
+        }
+    }
+
+    /// Describes the records of `row` from the offset `first` on that belong to the span.
+    fn span_of(&self, row: &Row, first: u64, newest_ms: i64) -> Span {
+        let count = row.placed.offsets.end.min(self.span.end()) - first;
+        let narrow = |number| u32::try_from(number).unwrap_or(u32::MAX);
+        // Date the record against two clocks, and take the later result. One false clock then deletes nothing early.
+        let before =
+            |clock_ms: u64, time_ms: i64| clock_ms.saturating_add_signed(row.time_ms.saturating_sub(time_ms));
+        let clock_ms = before(self.span.clock_ms, newest_ms).max(before(self.now.clock_ms, self.now.time_ms));
+        Span {
+            first,
+            count: narrow(count),
+            bytes: narrow(row.placed.bytes * count / row.placed.count),
+            clock_ms: clock_ms.min(self.span.clock_ms),
+            segment: row.placed.address,
+            is_merged: false,
+        }
+    }
+
+    /// Returns whether `part` may take `next`. `total_bytes` is the size of all records up to the end of `next`.
+    fn go_together(&self, part: Span, next: Span, total_bytes: u64) -> bool {
+        match &self.deleter {
+            Deleter::OwnLimits {
+                steps,
+                expired_ms,
+                excess_bytes,
+            } => {
+                let is_due = Some(next.clock_ms) <= *expired_ms || (1..=*excess_bytes).contains(&total_bytes);
+                is_due || steps.allow_joining(part, next)
+            }
+            Deleter::Retention { step_ends } => {
+                let step = |span: Span| step_ends.partition_point(|end| *end < span.segment);
+                step(part) == step(next)
+            }
+        }
+    }
+}
