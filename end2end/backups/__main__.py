@@ -15,6 +15,7 @@ import backups
 import buckets
 import fresh
 import from_nats
+import growth
 import large
 import proxy
 import queues
@@ -71,6 +72,10 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, backups.damage_is_named_with_the_last_good_moment),
         pool.submit(passes, backups.a_file_restores_no_moment_before_its_cleaning),
         pool.submit(passes, backups.what_is_no_longer_kept_is_deleted),
+        pool.submit(passes, growth.a_history_is_uploaded_once_although_its_start_is_cut),
+        pool.submit(passes, growth.erased_records_leave_although_the_writer_was_killed),
+        pool.submit(passes, growth.small_pieces_are_merged_and_every_moment_stays),
+        pool.submit(passes, growth.a_lost_piece_is_fetched_again_without_the_history),
         pool.submit(passes, fresh.a_writer_mends_its_place),
         pool.submit(passes, fresh.a_writer_finds_changed_bytes_and_a_cut_end),
         pool.submit(passes, fresh.a_restored_cluster_misses_its_backup_and_its_nodes),

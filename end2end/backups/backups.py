@@ -169,6 +169,7 @@ def what_is_no_longer_kept_is_deleted(lab: Lab, _: float) -> None:
     follower = follow(cluster, place, "--keep", "2s")
     until("a piece", lambda: pieces(place))
     first = [pieces(place)[0], min(place.glob("*/base/*"))]
+    cluster.ok("clean")
     until("the end of the first files", lambda: not any(path.exists() for path in first))
     writer.stops.set()
     writer.join()

@@ -61,6 +61,7 @@ def a_locked_file_holds_up_nothing(lab: Lab, _: float) -> None:
     s3.rule = lambda request: DENIED if request.method == "DELETE" and request.key in (leftover, parts) else None
     follower.start()
     cluster.ok("pub", "journal", "one")
+    cluster.ok("clean")
     until("the deletion of other files", lambda: part not in s3.files)
     assert "cannot delete" in follower.log.read_text()
     s3.rule = lambda _: None

@@ -45,6 +45,7 @@ class S3(ThreadingHTTPServer):
         self.files: dict[str, bytes] = {}
         self.times: dict[str, str] = {}
         self.seen: list[Request] = []
+        self.uploaded_bytes = 0
         self.page, self.minio = page, ""
         lab.variables |= {"AWS_ACCESS_KEY_ID": "made-up", "AWS_SECRET_ACCESS_KEY": "made-up"}
         if real and lab.minio:
@@ -57,6 +58,7 @@ class S3(ThreadingHTTPServer):
     def put(self, key: str, body: bytes) -> None:
         self.times[key] = time.strftime("<LastModified>%Y-%m-%dT%H:%M:%S.000Z</LastModified>", time.gmtime())
         self.files[key] = body
+        self.uploaded_bytes += len(body)
 
     def keys(self, part: str) -> list[str]:
         return [key for key in sorted(self.files) if part in key]

@@ -34,6 +34,8 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
         most = sum(began < at + CLOCK_S for began, _ in writer.times)
         assert least <= len(journal) <= most, f"{len(journal)} records at a time with {least} to {most}"
         assert [int(record["text"]) for record in journal] == list(range(len(journal)))
+        # Only a cut of the log makes files expire.
+        cluster.ok("clean")
         time.sleep(3)
     deleted = {request.key for request in s3.seen if request.method == "DELETE"}
     said = lab.ok("backup", "--verify", PLACE)

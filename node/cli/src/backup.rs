@@ -2,9 +2,13 @@
 
 mod bases;
 mod catalog;
+mod chain;
 mod claim;
+mod copies;
+mod expiry;
 mod follow;
 mod inspect;
+mod merge;
 mod nodes;
 mod progress;
 mod prune;
@@ -14,7 +18,9 @@ mod s3;
 mod scrub;
 mod scrubber;
 mod store;
+mod stored;
 mod troubles;
+mod upkeep;
 mod watch;
 
 use std::{
@@ -163,7 +169,7 @@ fn open_file(file: &Path) -> anyhow::Result<backup::Reader<impl Read + use<>>> {
 
 pub(crate) type AnyBackup<'a> = Backup<&'a mut dyn Iterator<Item = anyhow::Result<Entry>>>;
 
-/// Calls `restore` with the backup's contents up to `until`. If a base (full backup) is damaged, tries again from an
+/// Calls `restore` with the backup's contents up to `until`. If a base is damaged, tries again from an
 /// earlier base. Returns the result of `restore`, and the time of the restored moment if that time is known.
 pub(crate) fn read<T>(
     place: &Path,

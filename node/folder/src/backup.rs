@@ -116,6 +116,7 @@ impl RunningChecksum {
 }
 
 /// Encodes a backup, part by part.
+#[derive(Default)]
 pub struct Encoder(RunningChecksum);
 
 impl Encoder {
@@ -144,6 +145,11 @@ impl Encoder {
         let mut sum = RunningChecksum::default();
         sum.add(&out);
         Ok((Self(sum), out.freeze()))
+    }
+
+    /// Counts bytes of the backup that were encoded earlier, such as a stored header and snapshot.
+    pub fn add_encoded(&mut self, bytes: &[u8]) {
+        self.0.add(bytes);
     }
 
     pub fn encode_entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {

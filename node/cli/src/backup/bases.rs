@@ -1,4 +1,7 @@
-//! Takes the bases (full backups) of a continuous backup, and deletes old files in between.
+//! Takes the bases of a continuous backup.
+//!
+//! A base is thin if the stored pieces continue the cluster's log. Only the snapshot is uploaded then, and those entries
+//! that no piece has. That also replaces lost pieces.
 
 use std::{
     collections::BTreeMap,
@@ -6,79 +9,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use wiber_folder::backup::Reader;
+use wiber_folder::backup::{FULL_PIECE_BYTES, HEADER_BYTES, Header, Piece, Reader, arrival_time_us};
+use wiber_protocol::entry::Entry;
 
 use super::{
     PAUSE,
-    catalog::{Catalog, Moment, Parts},
+    catalog::{Base, Catalog, Parts},
     claim::{self, Changed, WouldMixBackups},
     follow::Follower,
     nodes,
-    prune::Pruner,
-    read::Concatenated,
-    s3::WRITE_PAUSE,
+    stored::Concatenated,
     time_text,
-    troubles::{PermanentError, RecurringErrorReporter},
 };
 use crate::output::{print, warn};
 
 const PART_BYTES: usize = 16 << 20;
-/// The pause between failed attempts to take a base (a full backup) doubles up to this limit. The pause matters because
-/// each attempt makes a node read its whole log.
-const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// Replaces `LONGEST_PAUSE` while a full backup is urgently needed, because new log entries cannot be restored without
-/// one.
-const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
-/// How long a new full backup waits for the backed-up log to reach the full backup's last entry.
+/// How long a new base waits for the backed-up log to reach the base's last entry.
 const PIECES_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_REQUEST_ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
-    /// Takes full backups and deletes old files, for as long as this process is the store's writer.
-    ///
-    /// A `PermanentError` ends the backup only during startup (`has_begun` is false). After that, it leads to a retry.
-    /// `WouldMixBackups` and `Changed` are always returned.
-    pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
-        let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
-        loop {
-            // Delete old files first, because the store may be full.
-            pruner.due.extend(self.progress.lock().take_outdated(self.keep));
-            pruner.delete_due_files(self.store);
-            let (needs_base, mut files) = (self.progress.lock().needs_base(self.keep), BTreeMap::new());
-            let result = if needs_base {
-                self.take_base(&mut files).inspect(|()| self.check_oldest_base())
-            } else {
-                Ok(())
-            };
-            pruner.due.extend(files.into_keys().rev());
-            match &result {
-                _ if self.has_ended.load(Relaxed) => return Ok(()),
-                Err(error)
-                    if error.is::<WouldMixBackups>()
-                        || error.is::<Changed>()
-                        || (error.is::<PermanentError>() && !has_begun) =>
-                {
-                    return result;
-                }
-                Err(_) if self.progress.lock().restorable_position().is_none() => {
-                    pause = LONGEST_URGENT_PAUSE.min(2 * pause);
-                }
-                Err(_) => pause = LONGEST_PAUSE.min(2 * pause),
-                Ok(()) => (pause, has_begun) = (PAUSE, true),
-            }
-            troubles.report_result(&result, "bases are taken again");
-            if !self.pause(pause) {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Takes a base (a full backup). After a failure, `files` lists every key that this attempt could have written, so
+    /// Takes a base. After a failure, `files` lists every key that this attempt could have written, so
     /// that the caller can delete those files.
-    fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
+    pub(super) fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut download = self
             .runtime
             .block_on(nodes::Download::begin(&self.roster.nodes()))?;
@@ -92,34 +47,37 @@ impl Follower<'_> {
             Ok(part)
         };
         let mut reader = Reader::new(Concatenated(next, Bytes::new())).context("cannot take a base")?;
-        let base = Moment {
-            index: reader.header.last_index,
-            time_us: reader.header.made_at_us,
-        };
+        let base = self.begin_base(&reader.header)?;
         let mut parts = Parts {
-            follows_gap: self.begin_base(base, reader.header.cluster_id == self.cluster_id)?,
+            follows_gap: self.progress.lock().lacks_base(),
             ..Parts::default()
         };
         self.report();
         let mut bytes = 0;
-        let mut put = |part, content: &Bytes| {
-            let key = Catalog::base_key(self.cluster_id, base, part);
-            files.insert(key.clone(), content.len() as u64);
-            self.retry_request(|| self.store.put(&key, content))
-        };
-        loop {
-            let entry = reader.next_entry().context("cannot take a base")?;
-            if unstored.lock().len() >= PART_BYTES || entry.is_none() {
-                let all = Bytes::from(std::mem::take(&mut *unstored.lock()));
-                for part in all.chunks(2 * PART_BYTES) {
-                    parts.checksums.push(crc32c::crc32c(part));
-                    put(Some(parts.checksums.len()), &all.slice_ref(part))?;
+        if base.pieces_from.is_some() {
+            let mut start = std::mem::take(&mut *unstored.lock());
+            start.truncate(HEADER_BYTES + std::mem::take(&mut reader.snapshot).len());
+            self.store_parts(base, &start.into(), &mut parts, files)?;
+            bytes += self.store_missing_entries(base, || {
+                unstored.lock().clear();
+                let entry = reader.next_entry().context("cannot take a base")?;
+                entry.context("cannot take a base: its entries end early")
+            })?;
+        } else {
+            loop {
+                let entry = reader.next_entry().context("cannot take a base")?;
+                if unstored.lock().len() >= PART_BYTES || entry.is_none() {
+                    let all = Bytes::from(std::mem::take(&mut *unstored.lock()));
+                    self.store_parts(base, &all, &mut parts, files)?;
                 }
-                bytes += all.len() as u64;
+                let Some(entry) = entry else { break };
+                parts.last_checksum = Some(entry.checksum());
             }
-            let Some(entry) = entry else { break };
-            parts.last_checksum = Some(entry.checksum());
         }
+        let first_index = reader.header.first_index;
+        // End the download, because the node deletes no log entries while it lasts.
+        drop(reader);
+        drop(download);
         parts.follows_gap = parts.follows_gap || !self.await_pieces();
         // Check that no other backup process has taken over the store, because it would delete the files of this
         // unfinished backup. If the check fails for another reason, such as an unreadable head file, go on: `watch`
@@ -129,19 +87,13 @@ impl Follower<'_> {
         {
             return Err(error);
         }
-        parts.bytes = Some(bytes);
-        put(None, &serde_json::to_vec(&parts)?.into())?;
+        self.store_base_file(base, None, &serde_json::to_vec(&parts)?.into(), files)?;
         // Verify this base, because older bases will be deleted once it exists.
         self.check_base(files)?;
-        {
-            let progress = &mut *self.progress.lock();
-            progress.catalog.bases.insert(base, std::mem::take(files));
-            progress
-                .catalog
-                .leftovers
-                .extend(progress.mending.take().unwrap_or_default());
-            progress.update_extent();
-        }
+        self.progress
+            .lock()
+            .add_base(base, first_index, std::mem::take(files));
+        bytes += parts.bytes.unwrap_or(0);
         let time = time_text(base.time_us);
         print(&format!(
             "stored a base of {time}, up to log entry {} ({bytes} bytes)\n",
@@ -150,11 +102,88 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Registers a new full backup, `base`. If log entries are not being backed up yet, they will be from this point
-    /// on. Returns whether the backed-up log has a gap before `base`.
-    fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
+    /// Stores `bytes` as the next parts of `base`.
+    fn store_parts(
+        &self,
+        base: Base,
+        bytes: &Bytes,
+        parts: &mut Parts,
+        files: &mut BTreeMap<String, u64>,
+    ) -> anyhow::Result<()> {
+        for part in bytes.chunks(2 * PART_BYTES) {
+            parts.checksums.push(crc32c::crc32c(part));
+            *parts.bytes.get_or_insert(0) += part.len() as u64;
+            self.store_base_file(base, Some(parts.checksums.len()), &bytes.slice_ref(part), files)?;
+        }
+        Ok(())
+    }
+
+    fn store_base_file(
+        &self,
+        base: Base,
+        part: Option<usize>,
+        content: &Bytes,
+        files: &mut BTreeMap<String, u64>,
+    ) -> anyhow::Result<()> {
+        let key = Catalog::base_key(self.cluster_id, base, part);
+        files.insert(key.clone(), content.len() as u64);
+        self.retry_request(|| self.store.put(&key, content))
+    }
+
+    /// Stores the entries of a thin base that no piece has, and returns their size. `next_entry` yields all entries of
+    /// the base, and is not called after the last missing one.
+    fn store_missing_entries(
+        &self,
+        base: Base,
+        mut next_entry: impl FnMut() -> anyhow::Result<Entry>,
+    ) -> anyhow::Result<u64> {
+        // The newest entries are about to be stored anyway.
+        self.await_pieces();
+        self.confirm_history()?;
+        let missing = self.progress.lock().catalog.missing_entries(base);
+        let mut stored_bytes = 0;
+        let mut previous = None;
+        for gap in missing {
+            let mut first_index = *gap.start();
+            while first_index <= *gap.end() {
+                let mut entries = Vec::new();
+                let mut bytes = 0;
+                while bytes < FULL_PIECE_BYTES && gap.contains(&(first_index + entries.len() as u64)) {
+                    let entry = next_entry()?;
+                    if entry.log_id.index < first_index {
+                        previous = Some(entry.checksum());
+                    } else {
+                        bytes += entry.bytes().len();
+                        entries.push(entry);
+                    }
+                }
+                let time_us = entries.iter().rev().find_map(arrival_time_us).unwrap_or(0);
+                let piece = Piece {
+                    cluster_id: self.cluster_id,
+                    time_us: time_us.min(base.time_us).max(0),
+                    first_index,
+                    previous,
+                    entries,
+                };
+                self.store_copy(&piece)?;
+                previous = piece.entries.last().map(Entry::checksum);
+                first_index += piece.entries.len() as u64;
+                stored_bytes += bytes as u64;
+            }
+        }
+        Ok(stored_bytes)
+    }
+
+    /// Registers a new base, and decides whether it is thin. If log entries are not being backed up yet, they will be
+    /// from this point on.
+    fn begin_base(&self, header: &Header) -> anyhow::Result<Base> {
         let mut progress = self.progress.lock();
-        ensure!(is_own, Changed::Cluster);
+        ensure!(header.cluster_id == self.cluster_id, Changed::Cluster);
+        let base = Base {
+            index: header.last_index,
+            time_us: header.made_at_us,
+            pieces_from: Some(header.first_index).filter(|first| progress.trusts_pieces_from(*first)),
+        };
         progress.base_index = base.index;
         if progress.position.is_none() {
             if let Some(end) = progress.catalog.end().filter(|end| end.index > base.index) {
@@ -163,9 +192,10 @@ impl Follower<'_> {
                     end.index, self.store
                 )));
             }
-            (progress.position, progress.unbroken_from) = (Some((base, None)), base.index);
+            progress.position = Some((base.moment(), None));
+            progress.has_gap = true;
         }
-        Ok(progress.restorable_position().is_none() || progress.mending.is_some())
+        Ok(base)
     }
 
     /// Waits until the backed-up log reaches the last entry of the new full backup. Returns false on a timeout.
@@ -193,7 +223,7 @@ impl Follower<'_> {
 
     /// Warns if a file of the oldest kept full backup is missing. The loss cannot be repaired, but the user should know
     /// if an expiry rule of the store deletes files earlier than `--keep` says.
-    fn check_oldest_base(&self) {
+    pub(super) fn check_oldest_base(&self) {
         let oldest = {
             let bases = &self.progress.lock().catalog.bases;
             bases.values().next().filter(|_| bases.len() > 1).cloned()
@@ -202,23 +232,6 @@ impl Follower<'_> {
             warn(&format!(
                 "the oldest kept moments may be lost: {error:#}; run `wiber backup --verify`"
             ));
-        }
-    }
-
-    /// Retries a single request to the store, because restarting the whole full backup is expensive.
-    ///
-    /// A [`PermanentError`] is not retried, and is returned as an ordinary error. It might concern only one file, so it
-    /// must not stop the continuous backup.
-    fn retry_request<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let mut attempt = 1;
-        loop {
-            match request() {
-                Err(error) if error.is::<PermanentError>() => {
-                    return Err(anyhow!("{}", error.root_cause()).context(error.to_string()));
-                }
-                Err(_) if attempt < MAX_REQUEST_ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,
-                result => return result,
-            }
         }
     }
 }

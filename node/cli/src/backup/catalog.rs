@@ -3,11 +3,15 @@
 //!
 //! ```text
 //! head.json                                  the cluster, its writer, and the writer's progress
-//! CLUSTER/base/LAST-TIME/000001 …            the parts of a base (a full backup)
+//! CLUSTER/base/LAST-TIME/000001 …            the parts of a full base
 //! CLUSTER/base/LAST-TIME/parts.json          written last: the checksums of the parts
+//! CLUSTER/base/LAST-TIME-FIRST/…             the same for a thin base
 //! CLUSTER/log/FIRST-LAST-TIME                a piece (a file of log entries)
 //! ```
 //! `FIRST` and `LAST` are log indexes. `TIME` is in microseconds since the Unix epoch.
+//!
+//! The parts of a *full* base add up to a backup file: the snapshot at the cluster's last cut, and all later entries.
+//! The parts of a *thin* base end after the snapshot, and its entries are in pieces. So bases share the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +29,51 @@ const PARTS: &str = "parts.json";
 pub(crate) struct Moment {
     pub index: u64,
     pub time_us: i64,
+}
+
+/// The name of a base. A base restores the moment at which it was taken, and pieces continue it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Base {
+    pub index: u64,
+    pub time_us: i64,
+    /// For a thin base, the first entry after its snapshot. `None` for a full base.
+    pub pieces_from: Option<u64>,
+}
+
+impl Base {
+    pub(super) fn moment(self) -> Moment {
+        Moment {
+            index: self.index,
+            time_us: self.time_us,
+        }
+    }
+
+    /// Returns the first entry that a restore takes from a piece.
+    pub(super) fn first_needed(self) -> u64 {
+        self.pieces_from.unwrap_or(self.index + 1)
+    }
+
+    /// Returns whether `piece` can be in the chain of this base. A thin base uses no piece that begins before its cut,
+    /// because such a piece can hold erased records and must expire.
+    pub(super) fn may_use(self, piece: ListedPiece) -> bool {
+        match self.pieces_from {
+            Some(first) => piece.first >= first,
+            None => piece.end.index > self.index,
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (index, time_us, pieces_from) = match parse_name_numbers(name)?[..] {
+            [index, time_us] => (index, time_us, None),
+            [index, time_us, first] => (index, time_us, Some(first)),
+            _ => return None,
+        };
+        Some(Self {
+            index,
+            time_us: time_us.cast_signed(),
+            pieces_from,
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +94,7 @@ pub(super) struct Head {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extent {
     pub newest: Option<Moment>,
-    /// The backup keeps no files from before this log index. An older file exists only if its deletion failed.
+    /// The backup keeps no base from before this log index. An older base exists only if its deletion failed.
     #[serde(default)]
     pub kept_from: u64,
 }
@@ -65,7 +114,7 @@ pub(super) struct Parts {
     pub checksums: Vec<u32>,
     /// The total size of all parts. Older writers do not set this field.
     pub bytes: Option<u64>,
-    /// The checksum of the last log entry.
+    /// The checksum of the last log entry. A thin base has none.
     pub last_checksum: Option<u32>,
     /// True if the writer could not rule out a gap between the stored log files and this base backup. A gap arises, for
     /// example, if the cluster has already deleted those entries.
@@ -79,18 +128,31 @@ pub(super) struct ListedPiece {
     pub bytes: u64,
 }
 
-/// The moments from `first` to `last` can be restored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Range {
-    pub first: Moment,
-    pub last: Moment,
+impl ListedPiece {
+    /// Returns a value that sorts before all pieces that begin with the entry `first`.
+    pub(super) fn lowest(first: u64) -> Self {
+        Self {
+            first,
+            end: Moment::default(),
+            bytes: 0,
+        }
+    }
+
+    fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let [first, index, time_us] = parse_name_numbers(name)?[..] else {
+            return None;
+        };
+        let time_us = time_us.cast_signed();
+        let end = Moment { index, time_us };
+        Some(Self { first, end, bytes })
+    }
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Catalog {
     pub cluster_id: ClusterId,
     /// The complete base backups, with the key and the size of each of their files.
-    pub bases: BTreeMap<Moment, BTreeMap<String, u64>>,
+    pub bases: BTreeMap<Base, BTreeMap<String, u64>>,
     pub pieces: BTreeSet<ListedPiece>,
     /// Unfinished files: those that were being written, and those of base backups that have no [`PARTS`] file.
     pub leftovers: Vec<String>,
@@ -106,16 +168,8 @@ impl Head {
     }
 }
 
-fn parse_name_numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
-    let all: Option<Vec<_>> = name.split('-').map(|number| number.parse().ok()).collect();
-    all?.try_into().ok()
-}
-
-fn moment(index: u64, time_us: u64) -> Moment {
-    Moment {
-        index,
-        time_us: time_us.cast_signed(),
-    }
+fn parse_name_numbers(name: &str) -> Option<Vec<u64>> {
+    name.split('-').map(|number| number.parse().ok()).collect()
 }
 
 impl Catalog {
@@ -167,21 +221,17 @@ impl Catalog {
                 {
                     catalog.leftovers.push(key.clone());
                 }
-                [cluster, "log", name]
-                    if cluster == own
-                        && let Some([first, last, time_us]) = parse_name_numbers(name) =>
-                {
-                    let (end, bytes) = (moment(last, time_us), *bytes);
-                    catalog.pieces.insert(ListedPiece { first, end, bytes });
+                [cluster, "log", name] if cluster == own => {
+                    catalog.pieces.extend(ListedPiece::parse(name, *bytes));
                 }
                 [cluster, "base", name, file]
                     if cluster == own
-                        && let Some([last, time_us]) = parse_name_numbers(name) =>
+                        && let Some(base) = Base::parse(name) =>
                 {
-                    parts.push((moment(last, time_us), key, *bytes));
+                    parts.push((base, key, *bytes));
                     catalog
                         .bases
-                        .extend((file == PARTS).then_some((moment(last, time_us), BTreeMap::new())));
+                        .extend((file == PARTS).then_some((base, BTreeMap::new())));
                 }
                 _ => {}
             }
@@ -197,22 +247,29 @@ impl Catalog {
 
     /// Returns the key of one file of a base backup. `part` is the file's number, from 1. `None` stands for [`PARTS`],
     /// the list of these files.
-    pub(super) fn base_key(cluster_id: ClusterId, base: Moment, part: Option<usize>) -> String {
+    pub(super) fn base_key(cluster_id: ClusterId, base: Base, part: Option<usize>) -> String {
         let file = part.map_or_else(|| PARTS.to_owned(), |number| format!("{number:06}"));
-        format!("{cluster_id}/base/{:020}-{}/{file}", base.index, base.time_us)
+        let first = base
+            .pieces_from
+            .map(|first| format!("-{first}"))
+            .unwrap_or_default();
+        format!(
+            "{cluster_id}/base/{:020}-{}{first}/{file}",
+            base.index, base.time_us
+        )
     }
 
     pub(super) fn piece_key(cluster_id: ClusterId, ListedPiece { first, end, .. }: ListedPiece) -> String {
         format!("{cluster_id}/log/{first:020}-{:020}-{}", end.index, end.time_us)
     }
 
-    pub(super) fn newest_base(&self) -> Option<Moment> {
+    pub(super) fn newest_base(&self) -> Option<Base> {
         self.bases.keys().next_back().copied()
     }
 
     /// Removes a base backup from the catalog, and returns the keys of its files. The file [`PARTS`], which lists the
     /// others, comes first so that it is deleted first.
-    pub(super) fn remove_base(&mut self, base: Moment) -> Vec<String> {
+    pub(super) fn remove_base(&mut self, base: Base) -> Vec<String> {
         self.bases
             .remove(&base)
             .unwrap_or_default()
@@ -221,14 +278,29 @@ impl Catalog {
             .collect()
     }
 
+    /// Returns the piece that ends with the highest index.
+    pub(super) fn newest_piece(&self) -> Option<ListedPiece> {
+        self.pieces.iter().copied().max_by_key(|piece| piece.end)
+    }
+
+    pub(super) fn find_piece(&self, key: &str) -> Option<ListedPiece> {
+        let (_, name) = key.split_once("/log/")?;
+        let named = ListedPiece::parse(name, 0)?;
+        let found = *self.pieces.range(named..).next()?;
+        (found.first == named.first && found.end == named.end).then_some(found)
+    }
+
+    pub(super) fn has_piece(&self, key: &str) -> bool {
+        self.find_piece(key).is_some()
+    }
+
     pub(super) fn remove_piece(&mut self, key: &str) -> Option<ListedPiece> {
-        let has_key = |piece: &ListedPiece| Self::piece_key(self.cluster_id, *piece) == key;
-        self.pieces.extract_if(.., has_key).next()
+        self.pieces.take(&self.find_piece(key)?)
     }
 
     /// Checks that all files of a base backup exist and are large enough, by comparing them with its [`PARTS`] file.
     /// Returns a description of the first problem.
-    pub(super) fn find_base_fault(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
+    pub(super) fn find_base_fault(&self, store: &Store, base: Base) -> anyhow::Result<Option<String>> {
         let (key, files) = (
             |part| Self::base_key(self.cluster_id, base, part),
             &self.bases[&base],
@@ -253,22 +325,6 @@ impl Catalog {
         }))
     }
 
-    /// Returns `(key, size)` for the files of the base backup `base` and the log files after it, sorted by key. Skips
-    /// the first `skipped` files, and returns at most `count`.
-    pub(super) fn needed_files(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
-        let files = self.bases.get(&base).cloned().unwrap_or_default();
-        let pieces = self
-            .contiguous_pieces(base.index)
-            .skip(skipped.saturating_sub(files.len()));
-        let pieces = pieces.map(|piece| (Self::piece_key(self.cluster_id, piece), piece.bytes));
-        files
-            .into_iter()
-            .skip(skipped)
-            .chain(pieces)
-            .take(count)
-            .collect()
-    }
-
     /// Returns the backup's end time if the time `us` is just after it, by at most `silence_s` seconds. Such a backup
     /// may still hold everything up to `us`, because an idle cluster's backup updates its end time only now and then.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
@@ -278,141 +334,84 @@ impl Catalog {
             .then_some(end_us)
     }
 
-    /// Returns the backup's log files that continue the log after `index`, up to the first gap.
-    pub(super) fn contiguous_pieces(&self, mut index: u64) -> impl Iterator<Item = ListedPiece> {
-        let pieces = self.pieces.iter().copied();
-        let steps = pieces.map_while(move |piece| {
-            let (is_reached, is_new) = (piece.first <= index + 1, piece.end.index > index);
-            index = index.max(piece.end.index);
-            is_reached.then_some(is_new.then_some(piece))
-        });
-        steps.flatten()
-    }
-
-    /// Returns the latest point in time that can be restored from the base backup `base` and the log files after it.
-    pub(super) fn last_restorable_moment(&self, base: Moment) -> Moment {
-        let last = self
-            .contiguous_pieces(base.index)
-            .last()
-            .map_or(base, |piece| piece.end);
-        // If `head.json` gives a later time for the same entry, the cluster was idle until then. The backup is valid up
-        // to that later time.
-        let newest = self.extent.newest.filter(|newest| newest.index == last.index);
-        Moment {
-            time_us: last
-                .time_us
-                .max(base.time_us)
-                .max(newest.map_or(0, |newest| newest.time_us)),
-            ..last
-        }
-    }
-
-    pub(super) fn ranges(&self) -> Vec<Range> {
-        let mut ranges: Vec<Range> = Vec::new();
-        for &first in self.bases.keys() {
-            let last = self.last_restorable_moment(first);
-            match ranges.last_mut().filter(|range| range.last.index >= first.index) {
-                Some(range) => range.last = range.last.max(last),
-                None => ranges.push(Range { first, last }),
-            }
-        }
-        ranges
-    }
-
     /// Returns the newest point in time that the backup has ever reached.
     pub(super) fn end(&self) -> Option<Moment> {
         let pieces = self.pieces.iter().map(|piece| piece.end);
         pieces
-            .chain(self.bases.keys().copied())
+            .chain(self.bases.keys().map(|base| base.moment()))
             .chain(self.extent.newest)
             .max()
     }
+}
 
-    /// Returns the base backups and the log files that are not needed to restore to any time from `since_us` on.
-    pub(super) fn outdated_files(&self, since_us: i64) -> (Vec<Moment>, Vec<ListedPiece>) {
-        let bases = || self.bases.keys().copied();
-        let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // A base backup cannot restore to `since_us` if a log file between the two is missing. Then keep the first base
-        // backup after the gap instead, if there is one.
-        if let Some(end) = kept
-            .map(|base| self.last_restorable_moment(base))
-            .filter(|end| end.time_us < since_us)
-        {
-            kept = bases().find(|base| base.index > end.index).or(kept);
+/// Catalogs for tests, in which the time of each entry equals its index.
+#[cfg(test)]
+pub(super) mod samples {
+    use super::{Base, Catalog, ClusterId, ListedPiece, Moment};
+
+    pub(crate) fn moment(index: u64) -> Moment {
+        let time_us = index.cast_signed();
+        Moment { index, time_us }
+    }
+
+    pub(in crate::backup) fn full(index: u64) -> Base {
+        Base {
+            index,
+            time_us: index.cast_signed(),
+            pieces_from: None,
         }
-        let Some(kept) = kept else {
-            return Default::default();
-        };
-        let pieces = self
-            .pieces
-            .iter()
-            .take_while(|piece| piece.end.index <= kept.index && piece.end.time_us <= since_us);
-        (
-            bases().take_while(|base| *base < kept).collect(),
-            pieces.copied().collect(),
-        )
+    }
+
+    pub(in crate::backup) fn thin(first: u64, index: u64) -> Base {
+        Base {
+            pieces_from: Some(first),
+            ..full(index)
+        }
+    }
+
+    /// Each of `pieces` is the first and the last index of a piece.
+    pub(in crate::backup) fn catalog(bases: &[Base], pieces: &[(u64, u64)]) -> Catalog {
+        let id = ClusterId(7);
+        let bases = bases.iter().map(|base| Catalog::base_key(id, *base, None));
+        let pieces = pieces.iter().map(|&(first, last)| {
+            let end = moment(last);
+            Catalog::piece_key(id, ListedPiece { first, end, bytes: 1 })
+        });
+        let files: Vec<_> = bases.chain(pieces).map(|key| (key, 1)).collect();
+        Catalog::from_files(id, &files)
+    }
+
+    pub(in crate::backup) fn spans(pieces: impl IntoIterator<Item = ListedPiece>) -> Vec<(u64, u64)> {
+        let span = |piece: ListedPiece| (piece.first, piece.end.index);
+        pieces.into_iter().map(span).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    /// Builds a test catalog in which the time of each entry equals its index.
-    fn catalog(bases: &[u64], pieces: &[(u64, u64)]) -> Catalog {
-        let id = ClusterId(7);
-        let bases = bases
-            .iter()
-            .map(|last| Catalog::base_key(id, moment(*last, *last), None));
-        let pieces = pieces.iter().map(|&(first, last)| {
-            let end = moment(last, last);
-            Catalog::piece_key(id, ListedPiece { first, end, bytes: 1 })
-        });
-        let others = [
-            Catalog::base_key(id, moment(99, 99), Some(1)),
-            "notes/todo.txt".to_owned(),
-        ];
-        let files: Vec<_> = bases.chain(pieces).chain(others).map(|key| (key, 1)).collect();
-        Catalog::from_files(id, &files)
-    }
+    use super::{
+        samples::{full, moment},
+        *,
+    };
 
     #[test]
     fn the_files_of_older_writers_are_read_and_their_keys_stay() {
-        let newest = serde_json::json!({"index": 4, "time_us": 5});
+        let newest = serde_json::json!({"index": 4, "time_us": 4});
         let old =
             serde_json::json!({"cluster_id": ClusterId(7), "writer": null, "beat": 3, "newest": newest});
         let head: Head = serde_json::from_str(&old.to_string()).unwrap();
-        assert_eq!((head.extent.newest, head.silence_s), (Some(moment(4, 5)), None));
+        assert_eq!((head.extent.newest, head.silence_s), (Some(moment(4)), None));
         assert_eq!(serde_json::json!(head)["newest"], newest);
         let parts = r#"{"checksums":[1],"last_checksum":2,"follows_gap":false}"#;
         assert_eq!(serde_json::from_str::<Parts>(parts).unwrap().bytes, None);
     }
 
     #[test]
-    fn a_range_goes_from_a_base_to_the_first_gap() {
-        let catalog = catalog(&[10, 17, 40], &[(11, 15), (11, 16), (17, 20), (25, 30), (38, 45)]);
-        let ranges: Vec<_> = catalog
-            .ranges()
-            .iter()
-            .map(|of| (of.first.index, of.last.index))
-            .collect();
-        assert_eq!(ranges, [(10, 20), (40, 45)]);
-        assert_eq!(
-            catalog.leftovers,
-            [Catalog::base_key(ClusterId(7), moment(99, 99), Some(1))]
-        );
-    }
-
-    #[test]
-    fn nothing_is_outdated_that_a_kept_moment_needs() {
-        let catalog = catalog(&[10, 17, 40], &[(11, 15), (16, 20), (41, 45)]);
-        let outdated = |since_us| {
-            let (bases, pieces) = catalog.outdated_files(since_us);
-            (bases.len(), pieces.len())
-        };
-        assert_eq!(
-            [5, 16, 17, 20, 21, 1_000].map(outdated),
-            [(0, 0), (0, 0), (1, 1), (1, 1), (2, 2), (2, 2)]
-        );
+    fn a_base_without_its_list_is_a_leftover_and_foreign_files_are_ignored() {
+        let part = Catalog::base_key(ClusterId(7), full(99), Some(1));
+        let files = [(part.clone(), 1), ("notes/todo.txt".to_owned(), 1)];
+        let catalog = Catalog::from_files(ClusterId(7), &files);
+        assert!(catalog.bases.is_empty());
+        assert_eq!(catalog.leftovers, [part]);
     }
 }

@@ -1,5 +1,5 @@
 //! `wiber backup --follow`: a continuous backup. One thread stores the new log entries every two seconds. Other threads
-//! take full backups (*bases*) and delete old files (`bases.rs`), check the stored files (`watch.rs`, `scrubber.rs`),
+//! take *bases*, merge pieces and delete old files (`upkeep.rs`), check the stored files (`watch.rs`, `scrubber.rs`),
 //! and report to the nodes. Everything that this command needs after a restart is kept with the backup.
 
 use std::{
@@ -11,10 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use wiber_folder::backup::FULL_PIECE_BYTES;
+use wiber_folder::backup::{FULL_PIECE_BYTES, Piece};
 use wiber_protocol::{entry::Entry, ids::ClusterId, status::BackupEvent};
 use wiber_state::Change;
 
@@ -25,6 +26,7 @@ use super::{
     nodes::{self, Fetched},
     progress::Progress,
     roster::Roster,
+    s3::WRITE_PAUSE,
     scrub::Scrub,
     store::Store,
     troubles::{PermanentError, RecurringErrorReporter},
@@ -42,6 +44,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// advance the cluster's clock. An idle cluster with timers writes up to one a second. They are not urgent, because a
 /// restored cluster fires the same timers without them.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
+const MAX_REQUEST_ATTEMPTS: u32 = 8;
 
 /// The state that the backup's threads share while this process has the exclusive right to write to the backup store.
 pub(super) struct Follower<'a> {
@@ -177,7 +180,7 @@ impl Follower<'_> {
             result
         };
         thread::scope(|scope| {
-            let bases = scope.spawn(|| end(self.keep_bases(has_begun)));
+            let bases = scope.spawn(|| end(self.keep_up(has_begun)));
             let watch = scope.spawn(move || end(self.watch(&mut claim)).map(|()| claim));
             scope.spawn(|| self.keep_reporting());
             scope.spawn(|| self.keep_scrubbing());
@@ -230,25 +233,13 @@ impl Follower<'_> {
         let Some((at, checksum)) = self.progress.lock().position else {
             return Ok(false);
         };
-        let nodes = self.roster.nodes();
-        let fetch = nodes::fetch_piece(&nodes, node, self.cluster_id, (at.index, checksum));
-        let (piece, bytes) = match self.runtime.block_on(fetch)? {
-            Fetched::Piece(piece, bytes) => (piece, bytes),
-            Fetched::Deleted => {
-                warn(&format!(
-                    "the cluster has deleted log entry {} before it was stored, so the moments until a new base cannot be restored",
-                    at.index + 1
-                ));
-                self.progress.lock().position = None;
-                return Ok(false);
-            }
-            Fetched::OtherCluster => bail!(Changed::Cluster),
-            Fetched::Foreign(reason) => {
-                bail!(WouldMixBackups(format!(
-                    "{reason}; use another place than {}",
-                    self.store
-                )))
-            }
+        let Some((piece, bytes)) = self.fetch(node, at.index, checksum)? else {
+            warn(&format!(
+                "the cluster has deleted log entry {} before it was stored, so the moments until a new base cannot be restored",
+                at.index + 1
+            ));
+            self.progress.lock().position = None;
+            return Ok(false);
         };
         let is_full = bytes.len() >= FULL_PIECE_BYTES;
         let may_wait = !with_ticks && !is_full && self.progress.lock().has_reached_base();
@@ -275,6 +266,44 @@ impl Follower<'_> {
         progress.position = Some((end, last.map_or(piece.previous, |entry| Some(entry.checksum()))));
         progress.update_extent();
         Ok(is_full)
+    }
+
+    /// Fetches the entries that follow the entry `after`, which has the `checksum`. Returns the piece and its encoding,
+    /// or `None` if the cluster has deleted the next entry.
+    pub(super) fn fetch(
+        &self,
+        node: &mut usize,
+        after: u64,
+        checksum: Option<u32>,
+    ) -> anyhow::Result<Option<(Piece, Bytes)>> {
+        let nodes = self.roster.nodes();
+        let fetch = nodes::fetch_piece(&nodes, node, self.cluster_id, (after, checksum));
+        match self.runtime.block_on(fetch)? {
+            Fetched::Piece(piece, bytes) => Ok(Some((piece, bytes))),
+            Fetched::Deleted => Ok(None),
+            Fetched::OtherCluster => bail!(Changed::Cluster),
+            Fetched::Foreign(reason) => bail!(WouldMixBackups(format!(
+                "{reason}; use another place than {}",
+                self.store
+            ))),
+        }
+    }
+
+    /// Retries a single request to the store, because restarting a whole base is expensive.
+    ///
+    /// A [`PermanentError`] is not retried, and is returned as an ordinary error. It might concern only one file, so it
+    /// must not stop the continuous backup.
+    pub(super) fn retry_request<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut attempt = 1;
+        loop {
+            match request() {
+                Err(error) if error.is::<PermanentError>() => {
+                    return Err(anyhow!("{}", error.root_cause()).context(error.to_string()));
+                }
+                Err(_) if attempt < MAX_REQUEST_ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,
+                result => return result,
+            }
+        }
     }
 
     /// Reports the backup's position to the nodes, so that they keep the log entries after it.

@@ -8,13 +8,13 @@ use wiber_protocol::entry::Entry;
 use wiber_state::Change;
 
 use super::{
-    catalog::{Catalog, HEAD, Head, Moment},
+    catalog::{Base, Catalog, HEAD, Head, ListedPiece},
     open_file,
     read::{self, Until},
     s3::ProxyOptions,
     scrub,
     store::Store,
-    time_text,
+    stored, time_text,
 };
 use crate::output::{print, warn};
 
@@ -36,7 +36,9 @@ fn read_checked_catalog(store: &Store) -> anyhow::Result<Catalog> {
         if let Some(fault) = catalog.find_base_fault(store, range.first)? {
             warn(&fault);
             catalog.bases.remove(&range.first);
-        } else if let Some(key) = scrub::damaged_piece(store, &catalog, range.last.index)? {
+        } else if let Some(last) = catalog.chain(range.first).last()
+            && let Some(key) = scrub::damaged_piece(store, catalog.cluster_id, last)?
+        {
             warn(&format!("{store}/{key} is damaged"));
             catalog.remove_piece(&key);
         } else {
@@ -56,7 +58,8 @@ fn describe(catalog: &Catalog) -> String {
         + catalog.pieces.iter().map(|piece| piece.bytes).sum::<u64>();
     let (id, bases, pieces) = (catalog.cluster_id, catalog.bases.len(), catalog.pieces.len());
     let mut text = format!("cluster {id} (bases: {bases}, pieces: {pieces}, bytes: {bytes})\n");
-    for range in catalog.ranges() {
+    let ranges = catalog.ranges();
+    for range in &ranges {
         let (first, last) = (range.first, range.last);
         // Round the start up, so that both printed times lie within the range and can be passed to `--at`.
         let from = time_text((first.time_us + 999_999) / 1_000_000 * 1_000_000);
@@ -73,7 +76,7 @@ fn describe(catalog: &Catalog) -> String {
         )
         .expect("a string");
     }
-    if catalog.bases.is_empty() {
+    if ranges.is_empty() {
         text += "there is no complete base yet, so nothing can be restored\n";
     }
     text
@@ -113,41 +116,105 @@ pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
         .next()
         .map_or(0, |base| base.index)
         .max(now.extent.kept_from);
-    faults.retain(|(index, _)| *index >= oldest);
-    catalog.bases.retain(|base, _| base.index >= oldest);
+    let is_kept = |base: &Base| base.index >= oldest;
+    faults.retain(|fault| match fault.subject {
+        Subject::After(index) => index >= oldest,
+        Subject::Piece(piece) => {
+            let mut bases = now.bases.keys().filter(|base| is_kept(base));
+            now.pieces.contains(&piece) && bases.any(|base| base.may_use(piece))
+        }
+    });
+    let mut faults: Vec<String> = faults.into_iter().map(|fault| fault.text).collect();
+    catalog.bases.retain(|base, _| is_kept(base));
     if !matches!(Head::read(&store)?, Some(Ok(_))) {
-        faults.push((
-            0,
-            format!("{store}/{HEAD} is missing or damaged, so the newest pieces may be missing unseen"),
+        faults.push(format!(
+            "{store}/{HEAD} is missing or damaged, so the newest pieces may be missing unseen"
         ));
     }
     print(&describe(&catalog))?;
-    for (_, fault) in &faults {
+    for fault in &faults {
         warn(fault);
     }
     ensure!(
-        faults.is_empty() && !catalog.bases.is_empty(),
+        faults.is_empty() && !catalog.ranges().is_empty(),
         "the backup in {store} is not whole. If the cluster still runs, delete the damaged files and keep `wiber backup --follow` running: it takes a new base if the newest moment needs one"
     );
     print("the backup is whole\n").map(drop)
 }
 
-/// Reads every file, and removes the bad ones from the catalog. For each fault, returns the index of the last entry
-/// before it, and a description.
-fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
+/// Something that `--verify` has found. It counts only if its `subject` has not expired meanwhile.
+struct Fault {
+    subject: Subject,
+    text: String,
+}
+
+#[derive(Clone, Copy)]
+enum Subject {
+    /// The base that ends with this entry, or the gap that follows this entry.
+    After(u64),
+    Piece(ListedPiece),
+}
+
+/// Reads the files of a base. Returns its last entry, unless the base is thin: pieces are checked separately, so that
+/// each is read only once.
+fn check_base(store: &Store, catalog: &Catalog, base: Base) -> anyhow::Result<Option<Entry>> {
+    let reader = stored::open_base(store, catalog, base)?;
+    if base.pieces_from.is_some() {
+        return Ok(None);
+    }
+    check_file(reader)
+}
+
+/// Returns the gaps in the listed files, except those after which the writer has knowingly begun anew.
+fn unexplained_gaps(store: &Store, listed: &Catalog) -> Vec<Fault> {
+    let is_explained = |index: u64| {
+        let mut later = listed.bases.keys().filter(|base| base.index > index);
+        let next = later.find(|base| listed.missing_entries(**base).is_empty());
+        next.is_some_and(|base| {
+            stored::parts_of(store, listed.cluster_id, *base).is_ok_and(|parts| parts.follows_gap)
+        })
+    };
+    let mut gaps = Vec::new();
+    let end = listed.end().unwrap_or_default();
+    for range in listed.ranges() {
+        if range.last.index < end.index && !is_explained(range.last.index) {
+            gaps.push(Fault {
+                subject: Subject::After(range.last.index),
+                text: listed.describe_gap_after(range.last.index),
+            });
+        }
+    }
+    for &base in listed.bases.keys() {
+        if let Some(missing) = listed.missing_entries(base).first()
+            && !is_explained(base.index)
+        {
+            gaps.push(Fault {
+                subject: Subject::After(base.index),
+                text: listed.describe_gap(missing),
+            });
+        }
+    }
+    gaps
+}
+
+/// Reads every file, and removes the bad ones from the catalog.
+fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<Fault> {
     let (id, listed, mut faults) = (catalog.cluster_id, catalog.clone(), Vec::new());
     let mut base_ends = BTreeMap::new();
     for &base in listed.bases.keys() {
-        match read::open_base(store, id, base).and_then(check_file) {
+        match check_base(store, &listed, base) {
             Ok(last) => base_ends.extend(last.map(|last| (base.index, last.checksum()))),
             Err(error) => {
                 catalog.bases.remove(&base);
-                faults.push((base.index, format!("{error:#}")));
+                faults.push(Fault {
+                    subject: Subject::After(base.index),
+                    text: format!("{error:#}"),
+                });
             }
         }
     }
     let (mut last, mut bad_pieces) = (None::<Entry>, Vec::new());
-    for (name, piece) in read::read_pieces(store, id, listed.pieces.iter().copied().collect()) {
+    for (name, piece) in stored::read_pieces(store, id, listed.pieces.iter().copied().collect()) {
         let previous = last
             .as_ref()
             .filter(|last| (name.first..=name.end.index + 1).contains(&(last.log_id.index + 1)));
@@ -159,7 +226,7 @@ fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
             let mut checksums = checksums.chain(piece.previous.map(|checksum| (name.first - 1, checksum)));
             let fits_bases =
                 checksums.all(|(index, own)| base_ends.get(&index).is_none_or(|base| *base == own));
-            let entries = read::continuation(piece, previous).filter(|_| fits_bases);
+            let entries = stored::continuation(piece, previous).filter(|_| fits_bases);
             let key = Catalog::piece_key(id, name);
             let mut entries = entries.with_context(|| format!("{store}/{key} has another history"))?;
             entries
@@ -171,26 +238,24 @@ fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
             Ok(end) => last = end.or(last),
             Err(error) => {
                 catalog.pieces.remove(&name);
-                bad_pieces.push((name.first.saturating_sub(1), format!("{error:#}")));
+                bad_pieces.push(Fault {
+                    subject: Subject::Piece(name),
+                    text: format!("{error:#}"),
+                });
             }
         }
     }
-    for range in listed
-        .ranges()
-        .into_iter()
-        .filter(|range| Some(range.last.index) < listed.end().map(|end| end.index))
-    {
-        let next = listed.bases.keys().find(|base| base.index > range.last.index);
-        let is_known = |base: &Moment| read::parts_of(store, id, *base).is_ok_and(|parts| parts.follows_gap);
-        if !next.is_some_and(is_known) {
-            bad_pieces.push((range.last.index, listed.describe_gap_after(range.last.index)));
-        }
-    }
+    bad_pieces.extend(unexplained_gaps(store, &listed));
     let ranges = catalog.ranges();
-    for (index, fault) in bad_pieces {
-        let before = ranges.iter().rfind(|range| range.last.index <= index);
-        let moment = before.map(|range| format!("; {}", read::last_moment_text(range.last)));
-        faults.push((index, fault + &moment.unwrap_or_default()));
+    for mut fault in bad_pieces {
+        let index = match fault.subject {
+            Subject::After(index) => index,
+            Subject::Piece(piece) => piece.end.index.saturating_sub(1),
+        };
+        if let Some(before) = ranges.iter().rfind(|range| range.last.index <= index) {
+            fault.text = format!("{}; {}", fault.text, read::last_moment_text(before.last));
+        }
+        faults.push(fault);
     }
     faults
 }

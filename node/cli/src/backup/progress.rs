@@ -1,21 +1,24 @@
-//! Tracks the progress of a continuous backup: where it continues, how far a restore would get, and whether a new full
-//! copy (base) is due.
+//! Tracks the progress of a continuous backup: where it continues, how far a restore would get, and whether a new base
+//! is due.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use wiber_protocol::entry::Entry;
 
 use super::{
-    catalog::{Catalog, ListedPiece, Moment},
-    read, scrub,
+    catalog::{Base, Catalog, ListedPiece, Moment},
+    scrub,
     store::Store,
+    stored,
 };
 use crate::output::warn;
 
-/// A new full copy (the *base*) is taken after this time, because a restore must read all incremental files since the
-/// last base. It is taken sooner if those files together are larger than both the base and [`MIN_BYTES_FOR_NEW_BASE`].
-const BASE_PERIOD: Duration = Duration::from_hours(24);
-const MIN_BYTES_FOR_NEW_BASE: u64 = 256 << 20;
+/// The writer asks the nodes this often whether they have cut their log since the newest base, or once per `--keep` if
+/// that is shorter. The period bounds how much longer than `--keep` erased records stay in the backup.
+const CUT_CHECK_PERIOD: Duration = Duration::from_hours(24);
+/// The writer also asks when the files that a restore reads have doubled in size and have grown by this much. That
+/// bounds the restore of a busy queue, whose log is far shorter than a day's entries.
+const CUT_CHECK_BYTES: u64 = 256 << 20;
 /// The maximum number of failed uploads to remember. A failed upload could still have stored its file, which must then
 /// be deleted later. Files beyond this limit are found in the store at the next start.
 const MAX_FAILED_UPLOADS: usize = 10_000;
@@ -24,14 +27,34 @@ pub(super) fn micros(time: Duration) -> i64 {
     time.as_micros().try_into().unwrap_or(i64::MAX)
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BaseNeed {
+    None,
+    /// A base is due if the cluster has cut its log since the newest `base`. The backup has reached `at`.
+    IfCut {
+        base: Base,
+        at: Moment,
+    },
+    /// The newest moment cannot be restored, or a file is lost.
+    Urgent,
+}
+
 pub(super) struct Progress {
     pub catalog: Catalog,
     /// The last log entry that the backup covers, and its checksum. The entry is either stored already, or part of a
     /// full copy that is in progress. `None` until the first full copy has begun.
     pub position: Option<(Moment, Option<u32>)>,
-    /// From this log index on, the backup has no gap. These entries can be restored once the backup also has a base (a
-    /// full copy of the state) that ends at or after this index.
-    pub unbroken_from: u64,
+    /// Set while entries are missing between the newest base and `position`.
+    pub has_gap: bool,
+    /// The entry with which the cluster's log began at the newest base, once that is known.
+    pub base_first_index: Option<u64>,
+    /// The last moment at which the cluster was seen not to have cut its log since the newest base.
+    pub uncut_at: Moment,
+    /// Pieces that begin at or before this entry are not merged, because the nodes lack their entries.
+    pub cut_through: u64,
+    /// The end of a piece that a restore could fail on, but that may still be in the store. A base that would need
+    /// entries up to here is a full one.
+    suspect_end: Option<u64>,
     /// The last log entry in the newest base (a full copy of the state) that this backup writer has started to store.
     pub base_index: u64,
     /// Set while a lost file forces the backup to take a new full copy (base). Lists the files of the broken bases,
@@ -51,7 +74,7 @@ pub(super) struct Progress {
 /// fetched again, if the cluster still has them. Returns the files that could not be deleted.
 fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<ListedPiece> {
     let damaged_end = |catalog: &Catalog| {
-        let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
+        let found = scrub::damaged_piece(store, catalog.cluster_id, catalog.newest_piece()?);
         let key = found.inspect_err(|error| warn(&format!("{error:#}"))).ok()??;
         warn(&format!("{store}/{key} is damaged; taking a new base"));
         Some(key)
@@ -68,9 +91,27 @@ fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<Stri
     undeleted
 }
 
+/// Returns the newest stored entry and its checksum, or `None` if there is none or its file cannot be read.
+fn stored_end(store: &Store, catalog: &Catalog) -> Option<(Moment, Option<u32>)> {
+    let piece = catalog.newest_piece();
+    let is_later = |base: &Base| piece.is_none_or(|piece| piece.end.index < base.index);
+    let (end, checksum) = if let Some(base) = catalog.newest_base().filter(is_later) {
+        let parts = stored::parts_of(store, catalog.cluster_id, base);
+        (base.moment(), parts.map(|parts| parts.last_checksum))
+    } else {
+        let read = stored::read_piece(store, catalog.cluster_id, piece?);
+        (
+            piece?.end,
+            read.map(|piece| piece.entries.last().map(Entry::checksum)),
+        )
+    };
+    let checksum = checksum.inspect_err(|error| warn(&format!("{error:#}; taking a new base")));
+    Some((catalog.extended_while_idle(end), checksum.ok()?))
+}
+
 impl Progress {
-    /// Finds the log entry after which the backup continues. If a file is missing or damaged, the backup starts over
-    /// with a new full copy (base). `bad_key` names a file that is already known to be bad.
+    /// Finds the log entry after which the backup continues. If a file is missing or damaged, a new base becomes
+    /// due. `bad_key` names a file that is already known to be bad.
     pub(super) fn resume(store: &Store, mut catalog: Catalog, bad_key: Option<String>) -> Self {
         let has_lost_files = bad_key.is_some();
         let mut mending = bad_key.as_ref().map(|key| {
@@ -100,25 +141,21 @@ impl Progress {
         if catalog.pieces.len() < pieces {
             mending.get_or_insert_default();
         }
-        let (id, range) = (catalog.cluster_id, catalog.ranges().pop());
-        if mending.is_none() && range.is_none() && catalog.extent.newest.is_some() {
+        if mending.is_none() && catalog.bases.is_empty() && catalog.extent.newest.is_some() {
             warn(&format!("{store} has lost its bases; taking a new base"));
         }
         // If a damaged backup file could not be deleted, a restore would fail at that file. The backup must then start
         // over with a new full copy.
-        let position = range.filter(|_| undeleted.is_empty()).and_then(|range| {
-            let last = range.last;
-            let checksum = match catalog.pieces.iter().rfind(|piece| piece.end.index == last.index) {
-                Some(piece) => {
-                    read::read_piece(store, id, *piece).map(|piece| piece.entries.last().map(Entry::checksum))
-                }
-                None => read::parts_of(store, id, catalog.newest_base()?).map(|parts| parts.last_checksum),
-            };
-            let checksum = checksum.inspect_err(|error| warn(&format!("{error:#}; taking a new base")));
-            Some((last, checksum.ok()?))
-        });
+        let position = stored_end(store, &catalog).filter(|_| undeleted.is_empty());
+        let restorable = catalog
+            .newest_base()
+            .and_then(|base| catalog.last_restorable_moment(base));
         Self {
-            unbroken_from: range.map_or(0, |range| range.first.index),
+            has_gap: restorable.map(|last| last.index) != position.map(|(at, _)| at.index),
+            base_first_index: None,
+            uncut_at: Moment::default(),
+            cut_through: 0,
+            suspect_end: undeleted.iter().map(|piece| piece.end.index).max(),
             position,
             catalog,
             mending,
@@ -132,8 +169,8 @@ impl Progress {
     /// Returns the backup's current position, if a full copy and the incremental files after it can restore that
     /// position.
     pub(super) fn restorable_position(&self) -> Option<Moment> {
-        let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
-        (base.index >= self.unbroken_from).then_some(at)
+        let (at, _) = self.position?;
+        (!self.has_gap).then_some(at)
     }
 
     pub(super) fn has_reached_base(&self) -> bool {
@@ -150,7 +187,7 @@ impl Progress {
     pub(super) fn restorable_time_us(&self) -> Option<i64> {
         let newest = || {
             self.restorable_position()
-                .or_else(|| Some(self.catalog.last_restorable_moment(self.catalog.newest_base()?)))
+                .or_else(|| Some(self.catalog.ranges().pop()?.last))
         };
         self.unverified_since_us().or_else(|| Some(newest()?.time_us))
     }
@@ -173,26 +210,63 @@ impl Progress {
         self.unchecked_from_us.or(self.unread_from_us)
     }
 
-    pub(super) fn needs_base(&self, keep: Duration) -> bool {
-        let newest = self
-            .catalog
-            .bases
-            .last_key_value()
-            .filter(|_| self.mending.is_none());
-        let Some(((base, files), at)) = newest.zip(self.restorable_position()) else {
-            return true;
+    /// Demands a new base that does not need the file `key`.
+    pub(super) fn replace_unreadable(&mut self, key: &str) {
+        let end = self.catalog.find_piece(key).map(|piece| piece.end.index);
+        self.suspect_end = self.suspect_end.max(end);
+        self.mending.get_or_insert_default();
+    }
+
+    /// Returns whether a new base can take its entries from the pieces, from the entry `first` on.
+    pub(super) fn trusts_pieces_from(&self, first: u64) -> bool {
+        self.position.is_some() && self.suspect_end.is_none_or(|end| end < first)
+    }
+
+    pub(super) fn lacks_base(&self) -> bool {
+        self.mending.is_some() || self.restorable_position().is_none()
+    }
+
+    pub(super) fn base_need(&self, keep: Duration) -> BaseNeed {
+        let newest = self.catalog.bases.last_key_value().filter(|_| !self.lacks_base());
+        let Some(((&base, files), at)) = newest.zip(self.restorable_position()) else {
+            return BaseNeed::Urgent;
         };
-        let later = self
-            .catalog
-            .pieces
-            .iter()
-            .rev()
-            .take_while(|piece| piece.end.index > base.index);
-        let is_old = at.time_us - base.time_us > micros(keep.min(BASE_PERIOD));
-        at.index > base.index
-            && (is_old
-                || later.map(|piece| piece.bytes).sum::<u64>()
-                    > MIN_BYTES_FOR_NEW_BASE.max(files.values().sum()))
+        let checked = self.uncut_at.max(base.moment());
+        let mut earlier_bytes: u64 = files.values().sum();
+        let mut later_bytes = 0;
+        for piece in self.catalog.chain(base) {
+            if piece.end.index > checked.index {
+                later_bytes += piece.bytes;
+            } else {
+                earlier_bytes += piece.bytes;
+            }
+        }
+        let is_old = at.time_us - checked.time_us > micros(keep.min(CUT_CHECK_PERIOD));
+        if is_old || later_bytes > CUT_CHECK_BYTES.max(earlier_bytes) {
+            BaseNeed::IfCut { base, at }
+        } else {
+            BaseNeed::None
+        }
+    }
+
+    /// Adds a base whose `files` are all stored. The cluster's log began with the entry `first_index`.
+    pub(super) fn add_base(&mut self, base: Base, first_index: u64, files: BTreeMap<String, u64>) {
+        self.catalog.bases.insert(base, files);
+        self.catalog
+            .leftovers
+            .extend(self.mending.take().unwrap_or_default());
+        self.base_first_index = Some(first_index);
+        self.has_gap = false;
+        self.update_extent();
+    }
+
+    /// Returns the pieces in the newest base's chain whose entries the nodes may still have.
+    pub(super) fn mergeable_pieces(&self) -> Vec<ListedPiece> {
+        let Some(base) = self.catalog.newest_base() else {
+            return Vec::new();
+        };
+        let chain = self.catalog.chain(base);
+        chain.filter(|piece| piece.first > self.cut_through).collect()
     }
 
     /// Finds the files that are not needed to restore any moment within `keep`, and removes them from the catalog.
@@ -208,17 +282,21 @@ impl Progress {
             return keys;
         };
         let catalog = &mut self.catalog;
-        let (bases, pieces) = catalog.outdated_files(newest.time_us.saturating_sub(micros(keep)));
-        for base in bases {
+        let since_us = newest.time_us.saturating_sub(micros(keep));
+        let outdated = catalog.outdated_files(since_us);
+        for base in outdated.bases {
             keys.extend(catalog.remove_base(base));
             catalog.extent.kept_from = catalog.bases.keys().next().map_or(0, |base| base.index);
         }
-        let kept_from = catalog.extent.kept_from;
-        let doubtful = self.doubtful.extract_if(.., |piece| piece.end.index <= kept_from);
-        for piece in doubtful.chain(pieces) {
-            catalog.pieces.remove(&piece);
-            keys.push(Catalog::piece_key(catalog.cluster_id, piece));
+        for piece in &outdated.pieces {
+            catalog.pieces.remove(piece);
         }
+        self.suspect_end.take_if(|end| *end <= catalog.extent.kept_from);
+        let doubtful = self
+            .doubtful
+            .extract_if(.., |piece| piece.end.time_us <= since_us);
+        let pieces = doubtful.chain(outdated.pieces);
+        keys.extend(pieces.map(|piece| Catalog::piece_key(catalog.cluster_id, piece)));
         keys
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use super::{PAUSE, store::Store, troubles::RecurringErrorReporter};
 
-/// The maximum duration of one round of deletions. A new base (full backup) that is due waits until the round ends.
+/// The maximum duration of one round of deletions. A new base that is due waits until the round ends.
 const MAX_ROUND_DURATION: Duration = Duration::from_secs(2);
 /// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -36,19 +36,22 @@ impl Pruner {
         }
     }
 
-    /// Deletes files for one round, which lasts at most `MAX_ROUND_DURATION`.
-    pub(super) fn delete_due_files(&mut self, store: &Store) {
+    /// Deletes files for one round, which lasts at most `MAX_ROUND_DURATION`. Spares a file that `is_needed` again,
+    /// because an upload was repeated.
+    pub(super) fn delete_due_files(&mut self, store: &Store, is_needed: impl Fn(&str) -> bool) {
         let began = Instant::now();
         while began.elapsed() < MAX_ROUND_DURATION
             && let Some(key) = self.due.pop_front()
         {
-            self.delete(store, key);
+            if !is_needed(&key) {
+                self.delete(store, key);
+            }
         }
         while began.elapsed() < MAX_ROUND_DURATION
             && self.retry_at <= began
             && let Some(key) = self.refused.pop_front()
         {
-            if self.delete(store, key) {
+            if is_needed(&key) || self.delete(store, key) {
                 self.pause = PAUSE;
             } else {
                 self.pause = LONGEST_PAUSE.min(2 * self.pause);

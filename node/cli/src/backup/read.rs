@@ -1,30 +1,22 @@
-//! Reads a backup up to a given moment, to restore or to verify it. The backup is either a single file, or a full
-//! backup (a *base*) followed by incremental ones (*pieces*).
+//! Reads a backup up to a given moment, to restore or to verify it. The backup is either a single file, or a *base*
+//! followed by a chain of *pieces*.
 
-use std::{
-    collections::VecDeque,
-    io::{self, Read},
-    thread,
-};
+use std::{collections::VecDeque, io::Read};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bytes::{Buf as _, Bytes};
 use wiber_folder::{
     backup::{BackupKind, Piece, Reader, arrival_time_us},
     restore::Backup,
 };
-use wiber_protocol::{entry::Entry, ids::ClusterId};
+use wiber_protocol::entry::Entry;
 
 use super::{
-    catalog::{Catalog, ListedPiece, Moment, Parts},
+    catalog::{Base, Catalog, ListedPiece, Moment},
     store::Store,
+    stored::{ChainReader, continuation, open_base},
     time_text,
 };
 
-/// Limits on the incremental parts (pieces) of a backup that are fetched at the same time: their number, and their
-/// total size.
-const PIECES_AT_ONCE: usize = 16;
-const BYTES_AT_ONCE: u64 = 32 << 20;
 /// Entries without a timestamp are buffered until an entry with a timestamp follows. This constant limits the total
 /// size of the buffered entries.
 const MAX_UNDATED_BYTES: usize = 64 << 20;
@@ -36,114 +28,6 @@ pub(crate) enum Until {
     /// Microseconds since the Unix epoch.
     Time(i64),
     BeforeEntry(u64),
-}
-
-/// A reader that calls the function `F` for one part after another, and yields the parts as one stream.
-pub(super) struct Concatenated<F>(pub F, pub Bytes);
-
-impl<F: FnMut() -> anyhow::Result<Option<Bytes>>> Read for Concatenated<F> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.1.is_empty() {
-            match (self.0)().map_err(|error| io::Error::other(format!("{error:#}")))? {
-                Some(part) => self.1 = part,
-                None => return Ok(0),
-            }
-        }
-        let len = buffer.len().min(self.1.len());
-        self.1.copy_to_slice(&mut buffer[..len]);
-        Ok(len)
-    }
-}
-
-fn fetch(store: &Store, key: &str) -> anyhow::Result<Bytes> {
-    store
-        .get(key)?
-        .with_context(|| format!("{store}/{key} is missing"))
-}
-
-pub(super) fn parts_of(store: &Store, cluster_id: ClusterId, base: Moment) -> anyhow::Result<Parts> {
-    let key = Catalog::base_key(cluster_id, base, None);
-    serde_json::from_slice(&fetch(store, &key)?).with_context(|| format!("{store}/{key} is damaged"))
-}
-
-pub(super) fn open_base(
-    store: &Store,
-    cluster_id: ClusterId,
-    base: Moment,
-) -> anyhow::Result<Reader<impl Read>> {
-    let mut checksums = (1..).zip(parts_of(store, cluster_id, base)?.checksums);
-    let next = move || {
-        let Some((number, checksum)) = checksums.next() else {
-            return Ok(None);
-        };
-        let key = Catalog::base_key(cluster_id, base, Some(number));
-        let part = fetch(store, &key)?;
-        ensure!(crc32c::crc32c(&part) == checksum, "{store}/{key} is damaged");
-        Ok(Some(part))
-    };
-    let reader = Reader::new(Concatenated(next, Bytes::new()))?;
-    ensure!(
-        (reader.header.cluster_id, reader.header.last_index) == (cluster_id, base.index),
-        "{store}/{} belongs to another backup",
-        Catalog::base_key(cluster_id, base, Some(1))
-    );
-    Ok(reader)
-}
-
-pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: ListedPiece) -> anyhow::Result<Piece> {
-    let key = Catalog::piece_key(cluster_id, listed);
-    let piece = Piece::decode(fetch(store, &key)?).with_context(|| format!("{store}/{key}"))?;
-    let last = piece.entries.last().map(|entry| entry.log_id.index);
-    ensure!(
-        (piece.cluster_id, piece.first_index, last) == (cluster_id, listed.first, Some(listed.end.index)),
-        "{store}/{key} belongs to another backup"
-    );
-    Ok(piece)
-}
-
-/// Reads the pieces (incremental parts) of a backup. Fetches several at a time, but returns them in order.
-pub(super) fn read_pieces(
-    store: &Store,
-    cluster_id: ClusterId,
-    mut listed: VecDeque<ListedPiece>,
-) -> impl Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> {
-    let rounds = std::iter::from_fn(move || {
-        let mut bytes = 0;
-        let fits = |piece: &&ListedPiece| {
-            bytes += piece.bytes;
-            bytes <= BYTES_AT_ONCE
-        };
-        let count = listed.iter().take(PIECES_AT_ONCE).take_while(fits).count().max(1);
-        let round: Vec<_> = listed.drain(..count.min(listed.len())).collect();
-        let read = thread::scope(|scope| {
-            let spawn = |&piece| scope.spawn(move || (piece, read_piece(store, cluster_id, piece)));
-            let threads: Vec<_> = round.iter().map(spawn).collect();
-            let results = threads
-                .into_iter()
-                .map(|thread| thread.join().expect("reading does not panic"));
-            results.collect::<Vec<_>>()
-        });
-        Some(read).filter(|read| !read.is_empty())
-    });
-    rounds.flatten()
-}
-
-/// Returns the entries of `piece` that follow the entry `last`, or `None` if the piece belongs to a different log history.
-pub(super) fn continuation(piece: Piece, last: Option<&Entry>) -> Option<Vec<Entry>> {
-    let Some(last) = last else {
-        return Some(piece.entries);
-    };
-    let (mut entries, known) = (
-        piece.entries,
-        (last.log_id.index + 1).checked_sub(piece.first_index)?,
-    );
-    let shared = entries
-        .drain(..usize::try_from(known).ok()?.min(entries.len()))
-        .next_back();
-    let checksum = shared.map_or(piece.previous, |entry| Some(entry.checksum()));
-    checksum
-        .is_none_or(|checksum| checksum == last.checksum())
-        .then_some(entries)
 }
 
 /// Reads the log entries of a backup, up to the point given by `until`.
@@ -184,16 +68,16 @@ pub(crate) fn backup_from_file<'a, R: Read>(
 
 pub(super) fn backup_from_base<'a>(
     store: &'a Store,
-    catalog: &Catalog,
-    base: Moment,
+    catalog: &'a Catalog,
+    base: Base,
     until: Until,
 ) -> Result<Backup<Entries<'a, impl Read + use<'a>>>, BadBase> {
-    let reader = open_base(store, catalog.cluster_id, base).map_err(BadBase)?;
-    let pieces = read_pieces(
-        store,
-        catalog.cluster_id,
-        catalog.contiguous_pieces(base.index).collect(),
-    );
+    let reader = open_base(store, catalog, base).map_err(BadBase)?;
+    let until_us = match until {
+        Until::Time(us) => us,
+        Until::End | Until::BeforeEntry(_) => i64::MAX,
+    };
+    let pieces = ChainReader::new(store, catalog, base, base.index + 1, until_us);
     Ok(Backup {
         kind: BackupKind::Continuous,
         ..backup(reader, Box::new(pieces), until)
@@ -343,11 +227,8 @@ pub(super) fn last_moment_text(Moment { index, time_us }: Moment) -> String {
 impl Catalog {
     /// Returns the bases (full backups) that can restore the moment `until`, best first. Also returns the time of that
     /// moment, if it is known.
-    pub(super) fn bases_for(&self, until: Until) -> anyhow::Result<(Vec<Moment>, Option<i64>)> {
+    pub(super) fn bases_for(&self, until: Until) -> anyhow::Result<(Vec<Base>, Option<i64>)> {
         let (ranges, end) = (self.ranges(), self.end().unwrap_or_default());
-        let (first, last) = (ranges.first().zip(ranges.last()))
-            .map(|(first, last)| (first.first, last.last))
-            .context("it has no complete base yet")?;
         let is_before = |moment: Moment| match until {
             Until::End => true,
             Until::Time(us) => moment.time_us <= us,
@@ -358,28 +239,31 @@ impl Catalog {
             Until::Time(us) => moment.time_us >= us,
             Until::BeforeEntry(index) => moment.index + 1 >= index,
         };
-        let earlier = self.bases.keys().rev().filter(|base| is_before(**base));
+        let earlier = self.bases.keys().rev().filter(|base| is_before(base.moment()));
         let mut bases: Vec<_> = earlier
             .copied()
-            .filter(|base| reaches(self.last_restorable_moment(*base)))
+            .filter(|base| self.last_restorable_moment(*base).is_some_and(reaches))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
             // Also try the first full backup that ends at or after the wanted entry. It contains the whole log as it
             // was then. If that includes the wanted entry, the restore can stop partway through this backup.
-            bases.extend(self.bases.keys().find(|base| !is_before(**base)));
+            bases.extend(self.bases.keys().find(|base| !is_before(base.moment())));
         }
         if !bases.is_empty() {
             let time_us = match until {
-                Until::End => Some(last.time_us),
+                Until::End => ranges.last().map(|range| range.last.time_us),
                 Until::Time(us) => Some(us),
                 Until::BeforeEntry(_) => None,
             };
             return Ok((bases, time_us));
         }
-        match ranges.iter().rfind(|range| is_before(range.first)) {
+        let Some((oldest, newest)) = ranges.first().zip(ranges.last()) else {
+            bail!(self.describe_unusable_bases());
+        };
+        match ranges.iter().rfind(|range| is_before(range.first.moment())) {
             None => bail!(
                 "it begins at {}{}",
-                time_text(first.time_us + 999_999),
+                time_text(oldest.first.time_us + 999_999),
                 if let Until::Time(us) = until {
                     format!(", after {}", time_text(us))
                 } else {
@@ -387,7 +271,7 @@ impl Catalog {
                 }
             ),
             Some(range) if range.last.index >= end.index => {
-                let (time, index) = (time_text(last.time_us), last.index);
+                let (time, index) = (time_text(newest.last.time_us), newest.last.index);
                 bail!(
                     "it ends at {time}, with log entry {index}; without a moment, the restore takes that one"
                 )
@@ -400,20 +284,12 @@ impl Catalog {
         }
     }
 
-    /// Describes the entries that are missing after `index`.
-    pub(super) fn describe_gap_after(&self, index: u64) -> String {
-        let starts = self.pieces.iter().map(|piece| piece.first.saturating_sub(1));
-        let next = starts
-            .chain(self.bases.keys().map(|base| base.index))
-            .filter(|last| *last > index)
-            .min();
-        let last = next
-            .or(self.extent.newest.map(|newest| newest.index))
-            .unwrap_or(index + 1);
-        let first = index + 1;
-        format!(
-            "the log entries {first} to {last} are missing ({}/log/{first:020}-…)",
-            self.cluster_id
-        )
+    /// Says why no base can be restored.
+    fn describe_unusable_bases(&self) -> String {
+        let missing = self.newest_base().map(|base| self.missing_entries(base));
+        match missing.as_deref() {
+            Some([gap, ..]) => self.describe_gap(gap),
+            _ => "it has no complete base yet".to_owned(),
+        }
     }
 }

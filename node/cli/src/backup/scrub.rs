@@ -2,7 +2,8 @@
 //!
 //! A busy cluster writes files faster than `scrubber.rs` can check them, so the most suspicious file is checked next. A
 //! file is suspicious if it seems to have been overwritten: its modification time has changed, or is unusually long
-//! after the time in the file's name.
+//! after the time in the file's name. Every second check takes a file at random instead, because a file can be needed
+//! for years, and new files would otherwise always come first.
 //!
 //! While a file cannot be read, the reported age of the backup rises, until a new base backup makes the file
 //! unnecessary. The file is not deleted, because it could still be intact.
@@ -10,9 +11,10 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 
 use bytes::Bytes;
+use wiber_protocol::ids::ClusterId;
 
 use super::{
-    catalog::{Catalog, Moment},
+    catalog::{Base, Catalog, ListedPiece},
     claim::Changed,
     store::Store,
 };
@@ -32,15 +34,16 @@ enum Urgency {
 /// The backup files to check: one base backup, and the pieces of the log that follow it.
 #[derive(Default)]
 pub(super) struct Scrub {
-    pub base: Moment,
-    /// `(modification time, urgency of a check)` for each backup file, by its key in the store. Each new base backup
-    /// clears this map, so it holds at most one day's files.
+    pub base: Base,
+    /// `(modification time, urgency of a check)` for each backup file, by its key in the store. Each new base clears
+    /// this map, and a piece leaves it when it is merged or expires.
     files: BTreeMap<String, (i64, Urgency)>,
+    is_random_turn: bool,
     pub found: Option<Changed>,
 }
 
 impl Scrub {
-    pub(super) fn record_listed_file(&mut self, base: Moment, key: &str, written_us: i64) {
+    pub(super) fn record_listed_file(&mut self, base: Base, key: &str, written_us: i64) {
         if std::mem::replace(&mut self.base, base) != base {
             self.files.clear();
         }
@@ -56,12 +59,23 @@ impl Scrub {
         self.files.insert(key.to_owned(), (written_us, urgency));
     }
 
+    pub(super) fn forget(&mut self, key: &str) {
+        self.files.remove(key);
+    }
+
     pub(super) fn take_next(&mut self, only_rewritten: bool) -> Option<String> {
-        let (key, (_, urgency)) = self.files.iter_mut().max_by_key(|(_, (_, urgency))| *urgency)?;
-        (!only_rewritten || *urgency == Urgency::Rewritten).then(|| {
-            *urgency = Urgency::Read(Reverse(Instant::now()));
-            key.clone()
-        })
+        let (suspicious, (_, urgency)) = self.files.iter().max_by_key(|(_, (_, urgency))| *urgency)?;
+        let key = match urgency {
+            Urgency::Rewritten => suspicious,
+            _ if only_rewritten => return None,
+            _ if self.is_random_turn => self.files.keys().nth(rand::random_range(0..self.files.len()))?,
+            _ => suspicious,
+        };
+        let key = key.clone();
+        self.is_random_turn = !self.is_random_turn;
+        let (_, urgency) = self.files.get_mut(&key)?;
+        *urgency = Urgency::Read(Reverse(Instant::now()));
+        Some(key)
     }
 }
 
@@ -86,11 +100,32 @@ pub(super) fn is_damaged(
     Ok(true)
 }
 
-/// Checks the backup file (piece) that ends with the log entry `index`. Returns its key in the store if it is damaged.
-pub(super) fn damaged_piece(store: &Store, catalog: &Catalog, index: u64) -> anyhow::Result<Option<String>> {
-    let Some(piece) = catalog.pieces.iter().rfind(|piece| piece.end.index == index) else {
-        return Ok(None);
-    };
-    let key = Catalog::piece_key(catalog.cluster_id, *piece);
+/// Checks a piece. Returns its key in the store if it is damaged.
+pub(super) fn damaged_piece(
+    store: &Store,
+    cluster_id: ClusterId,
+    piece: ListedPiece,
+) -> anyhow::Result<Option<String>> {
+    let key = Catalog::piece_key(cluster_id, piece);
     Ok(is_damaged(store, &key, |file| is_whole_piece(&file))?.then_some(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_file_is_read_again_while_new_files_keep_coming() {
+        let mut scrub = Scrub::default();
+        scrub.record_listed_file(Base::default(), "old", 0);
+        assert_eq!(scrub.take_next(false).as_deref(), Some("old"));
+        let is_read_again = (0..1_000).any(|number| {
+            let new = format!("new {number}");
+            scrub.record_listed_file(Base::default(), &new, 0);
+            let read = scrub.take_next(false);
+            scrub.forget(&new);
+            read.as_deref() == Some("old")
+        });
+        assert!(is_read_again);
+    }
 }

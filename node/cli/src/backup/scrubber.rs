@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    catalog::{Catalog, Head, Moment, Parts},
+    catalog::{Base, Catalog, Head, Parts},
     claim::Changed,
     follow::Follower,
     scrub::{is_damaged, is_whole_piece},
@@ -20,11 +20,11 @@ const FOLDER_PACE: (Duration, u64) = (CHECK_INTERVAL, 120_000);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this many failed reads of one file, a new full backup (a *base*) is taken. The threshold then triples, so that
-/// a store whose reads all fail does not fill up with full backups.
+/// After this many failed reads of one file, a new base is taken. The threshold then triples, so that
+/// a store whose reads all fail does not fill up with bases.
 const FAILED_READS_BEFORE_BASE: u32 = 3;
 
-/// After this long without a failed read, the number of failures that triggers a new full backup is reset to
+/// After this long without a failed read, the number of failures that triggers a new base is reset to
 /// [`FAILED_READS_BEFORE_BASE`].
 const THRESHOLD_RESET_TIME: Duration = Duration::from_hours(24);
 
@@ -41,9 +41,8 @@ impl Follower<'_> {
         let is_newest = |base| self.progress.lock().catalog.newest_base() == Some(base);
         let (mut troubles, mut pause, mut due) =
             (RecurringErrorReporter::default(), CHECK_INTERVAL, Instant::now());
-        let mut checksums = None::<(Moment, Vec<u32>)>;
-        let (mut unread, mut failures, mut patience) =
-            (None::<(Moment, String)>, 0, FAILED_READS_BEFORE_BASE);
+        let mut checksums = None::<(Base, Vec<u32>)>;
+        let (mut unread, mut failures, mut patience) = (None::<(Base, String)>, 0, FAILED_READS_BEFORE_BASE);
         let mut last_failure = Instant::now();
         while self.pause(std::mem::replace(&mut pause, CHECK_INTERVAL)) {
             let mut scrub = self.scrub.lock();
@@ -89,11 +88,11 @@ impl Follower<'_> {
                     patience = FAILED_READS_BEFORE_BASE;
                 }
                 // Count the failure only if the backup's head file is readable. Otherwise the whole store is failing,
-                // and a new base (a full backup) would not help.
+                // and a new base would not help.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
                     warn(&format!("{store}/{key} cannot be read; taking a new base"));
-                    self.progress.lock().mending.get_or_insert_default();
+                    self.progress.lock().replace_unreadable(&key);
                     patience = patience.saturating_mul(FAILED_READS_BEFORE_BASE);
                 }
                 pause = period.min(2 * CHECK_INTERVAL * (failures + 1));

@@ -1,6 +1,6 @@
 //! Renews this process's exclusive right to write to the backup store, and checks that no needed file has gone missing,
-//! by mistake or through a bucket's expiry rule. The needed files are the newest full backup and the increments after
-//! it.
+//! by mistake or through a bucket's expiry rule. The needed files are the newest base and its chain of
+//! pieces.
 //!
 //! Each renewal checks the names and sizes on one page of the store's listing. Every second time, that is the first
 //! page, because the oldest files expire first.
@@ -106,9 +106,13 @@ impl Follower<'_> {
             .iter()
             .zip(sizes)
             .find(|((_, bytes), found)| Some(*bytes) != found.map(|found| found.bytes));
-        // Ignore a missing file if a newer full backup was stored during the check. This process might then have
-        // deleted the file itself, as outdated.
-        let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
+        // Ignore a missing file if a newer base was stored during the check, or if the piece has left the catalog. This
+        // process might then have deleted the file itself, as outdated.
+        let is_needed = |key: &str| {
+            let catalog = &self.progress.lock().catalog;
+            catalog.newest_base() == Some(base) && (catalog.has_piece(key) || !key.contains("/log/"))
+        };
+        let Some(((key, bytes), listed)) = lost.filter(|((key, _), _)| is_needed(key)) else {
             return Ok(());
         };
         let store = self.store;
