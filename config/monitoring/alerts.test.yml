@@ -408,6 +408,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_memory_own_bytes{job="wiber-bad"}', values: "61x20 76x20" }
+      - { series: 'wiber_memory_allowed_bytes{job="wiber-bad"}', values: "100x41" }
+      - { series: 'wiber_memory_short{job="wiber-bad"}', values: "0x20 1x20" }
+      # The peak of one snapshot raises no alert.
+      - { series: 'wiber_memory_own_bytes{job="wiber-good"}', values: "59x14 74 59x13 76 59x10" }
+      - { series: 'wiber_memory_allowed_bytes{job="wiber-good"}', values: "100x41" }
+      - { series: 'wiber_memory_short{job="wiber-good"}', values: "0x29 1 0x10" }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="WiberMemoryFilling",job="wiber-bad"}', value: 1 }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="WiberMemoryFilling",job="wiber-bad"}', value: 1 }
+          - { labels: '{alertname="WiberMemoryShort",job="wiber-bad"}', value: 1 }
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_gateway_app_refusing_all{job="wiber-bad",instance="g",cause="disk"}', values: "0x30 1x30" }
       - { series: 'wiber_gateway_app_refusing_all{job="wiber-good",cause="unavailable"}', values: "0x49 1 0x10" }
       - { series: 'wiber_gateway_app_free_bytes{job="wiber-bad"}', values: "1000-1x60" }

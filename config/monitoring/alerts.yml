@@ -318,6 +318,24 @@ groups:
           summary: "{{ $value }} groups of {{ $labels.job }} have the trouble {{ $labels.trouble }}, and other alerts name only 50."
           description: "The page Groups and `wiber groups` show the others."
 
+      - alert: WiberMemoryFilling
+        expr: wiber_memory_own_bytes / wiber_memory_allowed_bytes >= 0.6
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the memory that it may use."
+          description: "Add memory, or delete topics. From 75% on, the cluster refuses new topics, conversations, rooms, participants and blocks."
+
+      - alert: WiberMemoryShort
+        expr: wiber_memory_short == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster refuses new topics, conversations, rooms, participants and blocks, because {{ $labels.instance }} is short of memory."
+          description: "Give that node more memory. Or delete topics, and restart the node if its memory does not fall."
+
       - alert: WiberMemoryLow
         expr: wiber_memory_used_bytes / wiber_memory_limit_bytes > 0.9
         for: 2m
@@ -376,6 +394,7 @@ groups:
           description: >-
             {{ if eq $labels.cause "disk" }}Users cannot send. Add disk space, or delete topics.
             {{- else if eq $labels.cause "topics" }}Users cannot begin conversations. Raise limits.max_topics, or delete topics.
+            {{- else if eq $labels.cause "memory" }}Users cannot begin conversations or join rooms. Add memory to the node that `wiber status` names, or delete topics.
             {{- else if eq $labels.cause "connections" }}Users cannot connect. Add a gateway, or raise its limit of open files.
             {{- else if eq $labels.cause "rights" }}The gateway's login needs the right monitor, and publish and subscribe for all topics.
             {{- else }}The gateway reaches no majority of the nodes, or no admin port. Run `wiber status`.{{ end }}

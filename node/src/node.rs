@@ -66,6 +66,7 @@ pub(crate) async fn run(
     let _ends_with_this = ended.clone().drop_guard();
     let reloader = Reloader::start(settings, broker.clone())?;
     runtime::spawn(broker.clone().watch_disk());
+    runtime::spawn(broker.clone().watch_memory());
     crate::watching::start(&broker);
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());

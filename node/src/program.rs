@@ -14,7 +14,10 @@ use wiber_broker::{
     NotOpened, Start, Timings,
     clock::{Clock, ClusterClock, FalseClock, Lamport, SystemClock},
     new_cluster,
-    platform::machine::{Machine, machine_id},
+    platform::{
+        machine::{Machine, machine_id},
+        memory,
+    },
 };
 use wiber_folder::{
     atomic_file::OsFiles,
@@ -134,7 +137,7 @@ fn prepare(
     let pinned_log_format = parse_pin(std::env::var_os(PIN_VARIABLE))?;
     let access = Access::default();
     access.load(&file, &args.config, &own_entry)?;
-    let machine = machine(args, &access);
+    let machine = machine(args, &access)?;
     let mut ports = Ports::bind(&own_entry)?;
     let nats_listen = args.nats_listen.as_deref().filter(|address| !address.is_empty());
     let taken = ports.bind_nats(&own_entry, nats_listen, file.nats.optional)?;
@@ -304,15 +307,16 @@ fn check_cluster(file: &ConfigFile, identity: &Identity, folder: &DataDir) -> an
     Ok(())
 }
 
-fn machine(args: &Args, access: &Access) -> Machine {
+fn machine(args: &Args, access: &Access) -> anyhow::Result<Machine> {
     let mut machine = Machine::real();
+    machine.memory = memory::real_gauge(std::env::var_os(memory::LIMIT_VARIABLE).as_deref())?;
     if access.security().is_some() {
         machine.transport = Arc::new(TlsTransport::new(access.clone()));
     }
     if args.allow_faults || std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some() {
         machine.prepare_faults(args.allow_faults);
     }
-    machine
+    Ok(machine)
 }
 
 /// Returns warnings about the addresses on which the node listens. `taken` lists the node's ports that other programs

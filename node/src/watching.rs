@@ -14,7 +14,7 @@ const MEMORY_WARNING: &str = "memory";
 
 pub(crate) fn start(broker: &Arc<Broker>) {
     runtime::spawn(broker.clone().watch_groups());
-    runtime::spawn(watch_memory(broker.clone()));
+    runtime::spawn(watch_shared_memory(broker.clone()));
     if tracing::enabled!(target: "commits", tracing::Level::INFO)
         && let Ok(report) = broker.session(Rights::All).report()
     {
@@ -29,8 +29,9 @@ pub(crate) fn start(broker: &Arc<Broker>) {
     });
 }
 
-/// Shows a warning in the status while memory is low, and logs a warning when memory becomes low.
-async fn watch_memory(broker: Arc<Broker>) {
+/// Warns in the status and the log when all programs together have nearly used up the node's machine or control group.
+/// [`Broker::watch_memory`] watches the node's own share.
+async fn watch_shared_memory(broker: Arc<Broker>) {
     while let Ok(memory) = runtime::blocking(Memory::measure).await {
         let warning = memory.filter(|memory| memory.is_low()).map(|memory| {
             format!(

@@ -28,6 +28,7 @@ pub(crate) enum Cause {
     Connections,
     Topics,
     Disk,
+    Memory,
     Slow,
     Unavailable,
 }
@@ -49,6 +50,7 @@ const LABELS: [&str; Cause::Unavailable as usize + 1] = [
     "connections",
     "topics",
     "disk",
+    "memory",
     "slow",
     "unavailable",
 ];

@@ -367,6 +367,11 @@ fn publish_error(error: PublishError, id: String) -> PublishFailure {
     if let Some(full @ Refusal::TopicFull) = error.refusal() {
         return ServiceError::TopicFull(format!("Not published: {full}.")).into();
     }
+    if error.refusal() == Some(Refusal::NoMemory) {
+        let reason = error.to_string();
+        let reason = reason.trim_start_matches("ERR memory ");
+        return ServiceError::Unavailable(format!("Not published: {reason}.")).into();
+    }
     if let Some(refusal @ Refusal::NotPermitted) = error.refusal() {
         return ServiceError::Forbidden(format!("Not published: {refusal}.")).into();
     }

@@ -18,7 +18,7 @@ use wiber_app::PageFiles;
 use crate::{cluster::Cluster, faults::ScenarioPlayer, messages::Messages, supervisor::Supervisor};
 
 pub(crate) use self::{
-    error::{ApiError, batch_error, publish_error, topic_error},
+    error::{ApiError, batch_error, memory_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
     extract::{Arguments, PathOf, QueryOf, require_utf8},
     params::{FromParams, NoParams, Params, TextRule, from_params},

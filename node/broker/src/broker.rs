@@ -14,6 +14,7 @@ mod start_replica;
 mod submit;
 mod troubles;
 mod watch_disk;
+mod watch_memory;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -3,6 +3,7 @@
 pub(crate) mod disk_calls;
 pub mod faults;
 pub mod machine;
+pub mod memory;
 pub mod pauses;
 pub mod probe_socket;
 pub mod runtime;

@@ -46,6 +46,7 @@ pub struct Replica {
     pub(crate) next_results_warning_ms: std::sync::atomic::AtomicU64,
     pub(crate) log_format: Arc<LogFormat>,
     pub(crate) disk_space: Arc<DiskSpace>,
+    pub(crate) memory: Arc<crate::write::memory::Memory>,
     pub(crate) index: Arc<Index>,
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) watermarks: Arc<Watermarks>,

@@ -204,6 +204,14 @@ impl Session {
             .unwrap_or_default()
     }
 
+    /// Returns the error text for a record that the leader has refused, because a member is short of memory.
+    pub fn memory_refusal(&self) -> String {
+        let replica = self.broker.replica.get();
+        replica
+            .map(|replica| replica.memory.refusal(&replica.raft))
+            .unwrap_or_default()
+    }
+
     pub fn counters(&self) -> &Arc<Counters> {
         self.broker.counters()
     }

@@ -11,8 +11,10 @@ mod batcher;
 mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
+mod growth;
 pub(crate) mod log_format;
 mod marker_waits;
+pub(crate) mod memory;
 pub(crate) mod purpose;
 mod results;
 mod stamp;
@@ -173,7 +175,7 @@ struct PendingBatch {
     bytes: usize,
     /// The sum of the records' [`apply_weight`]s.
     weight: usize,
-    /// `(position, outcome)` for each record that was removed from the batch because it needs a newer log format. The
+    /// `(position, outcome)` for each record that was removed from the batch for lack of memory or a newer log format. The
     /// position counts only the earlier records that stayed in the batch.
     refused: Vec<(usize, PublishOutcome)>,
 }

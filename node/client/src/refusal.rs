@@ -9,6 +9,7 @@ use crate::link::OLDER_FORMAT;
 pub(crate) const UNKNOWN_SEEN: &str = "ERR unknown_seen";
 pub(crate) const NOT_PERMITTED: &str = "ERR not_permitted";
 pub(crate) const NOT_A_ROOM: &str = "ERR not_a_room";
+const NO_MEMORY_PREFIX: &str = "ERR memory ";
 const UNSUPPORTED_TEXT: &str = "ERR unsupported";
 
 /// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
@@ -62,6 +63,10 @@ pub enum Refusal {
     /// The topic of [`crate::DirectMessage::in_room`] is no room.
     #[error("the topic is no room; add a participant first")]
     NotARoom,
+    /// A node is short of memory, so the cluster refuses new topics, conversations, rooms, participants and blocks. The
+    /// text of the error names the node.
+    #[error("a node is short of memory; add memory, or delete topics")]
+    NoMemory,
 }
 
 fn describe_key_value(offset: u64) -> String {
@@ -83,6 +88,7 @@ impl Refusal {
             Reply::TooManyDelayed { max } => Self::TooManyDelayed { max },
             Reply::Refused { text } if text.starts_with("already_stored ") => Self::AlreadyStored,
             Reply::NoSuchGroup { .. } => Self::NoQueue,
+            _ if line.starts_with(NO_MEMORY_PREFIX) => Self::NoMemory,
             _ if line == OLDER_FORMAT => Self::OlderFormat,
             _ if line == UNSUPPORTED_TEXT => Self::Unsupported,
             _ if line == NOT_PERMITTED => Self::NotPermitted,
@@ -101,8 +107,8 @@ pub(crate) fn explain_answer(line: &str) -> String {
         line
     };
     match Refusal::of(line) {
+        Some(Refusal::NoMemory) | None => line.to_owned(),
         Some(refusal) => format!("{line}: {refusal}"),
-        None => line.to_owned(),
     }
 }
 

@@ -48,7 +48,11 @@ const VERSION: u8 = 1;
 /// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
 /// | 9 | and [`Request::MissingBackups`] |
 /// | 10 | and [`Request::Found`] |
-pub const FRAMES: u32 = 10;
+/// | 11 | and [`Request::ShortOfMemory`], [`PublishOutcome::NoMemory`] |
+pub const FRAMES: u32 = 11;
+/// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::ShortOfMemory`] and
+/// [`PublishOutcome::NoMemory`].
+pub const MEMORY_FRAMES: u32 = 11;
 /// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::Found`].
 pub const FOUND_FRAMES: u32 = 10;
 /// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::MissingBackups`].

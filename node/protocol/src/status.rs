@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 #[cfg(not(target_arch = "wasm32"))]
 pub use self::backups::{BackupAges, BackupEvent, BackupNews};
 #[cfg(not(target_arch = "wasm32"))]
-pub use self::capacity::{CleaningStatus, Filling, LimitUse, LimitsStatus, TopicSize};
+pub use self::capacity::{CleaningStatus, Filling, LimitUse, LimitsStatus, MemoryStatus, TopicSize};
 pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
@@ -223,6 +223,15 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_jobs: Option<LimitUse>,
+    /// The node's memory. Absent if the node does not measure it, and for nodes of older versions.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemoryStatus>,
+    /// The members that this node knows to be short of memory, sorted by name. While there are any, the cluster refuses
+    /// new topics, conversations, rooms, participants and blocks.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub short_of_memory: Vec<String>,
     /// The settings in force, and the differences between the members' configuration files. Absent until the node has
     /// opened its log, and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
@@ -258,7 +267,7 @@ pub const STATUS_TERMS: usize = 16;
 pub const STATUS_TOPICS: usize = 64;
 /// Maximum number of groups in [`NodeStatus::groups`].
 pub const STATUS_GROUPS: usize = 64;
-/// The first words of the warning that a node's memory is nearly used up.
+/// The first words of each warning that a node's memory is running out.
 pub const LOW_MEMORY: &str = "memory is low";
 /// The start of the leader's warning about schedules whose runs are refused or overdue.
 pub const FAILING_SCHEDULES: &str = "schedules are failing";

@@ -246,6 +246,11 @@ fn render_local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u6
             &counters.timeouts,
         ),
         (
+            "wiber_memory_refusals_total",
+            "Records that this node refused as the leader, because a member was short of memory.",
+            &counters.memory_refusals,
+        ),
+        (
             "wiber_delivered_total",
             "Records written to subscribers and to members of consumer groups.",
             &counters.delivered,

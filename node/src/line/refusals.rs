@@ -54,6 +54,11 @@ pub(super) fn write_access_error(error: impl Into<AccessError>, out: &mut Vec<u8
     access_reply(&error, &error.to_string()).write(out);
 }
 
+pub(super) fn write_memory_refusal(reason: &str, out: &mut Vec<u8>) {
+    let text = &format!("memory {reason}");
+    Reply::Refused { text }.write(out);
+}
+
 /// Converts the error from a read of `topic` to a reply, and passes the reply to `write`.
 pub(super) fn write_read_error(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)) {
     let text = error.to_string();

@@ -79,6 +79,8 @@ mutants! {
     HungLeaderStays,
     /// A leader that cannot save a new term on its full disk keeps claiming leadership although it has a successor.
     FullLeaderStays,
+    /// A node that is short of memory does not tell the other members.
+    MemoryShortageUntold,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.

@@ -41,6 +41,11 @@ impl Refusal {
         Cause::Disk,
         "the cluster is short of disk space: try again later",
     );
+    pub(super) const NO_MEMORY: Self = Self::new(
+        100,
+        Cause::Memory,
+        "the cluster is short of memory: try again later",
+    );
     pub(super) const TOO_MANY_TOPICS: Self = Self::new(
         100,
         Cause::Topics,

@@ -257,6 +257,7 @@ impl Store {
         let refusal = match text.trim_start_matches("ERR ").split_once(' ') {
             Some(("not_stored", reason)) if reason.contains("disk is full") => Refusal::DISK_FULL,
             Some(("not_stored", reason)) if reason.contains("raise limits.") => Refusal::CLUSTER_LIMIT,
+            Some(("memory", _)) => Refusal::NO_MEMORY,
             Some(("too_many_tracked", _)) => Refusal::CLUSTER_LIMIT,
             _ if denial::is_of_connection(&text) => Refusal::UNAVAILABLE,
             _ => Refusal::not_available("the cluster refuses this; the gateway's log says why"),

@@ -18,7 +18,7 @@ use super::body::{JsonBody, NoBody};
 use crate::{
     node_login::access_denied_error,
     openapi::{Routes, Section},
-    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params, memory_error},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
             "The first participant makes the topic a room, in which tokens grant nothing. \
              A missing key gets its default, also for a user who is in the room already.",
         )
-        .errors(&[409, 504])
+        .errors(&[409, 504, 507])
         .for_operate("DELETE /api/rooms/{room}/participants/{user}", remove)
         .summary("remove_participant", "Remove a participant")
         .details("The user gets no later message on any gateway.")
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("PUT /api/users/{user}/blocks/{other}", block)
         .summary("block_user", "Block a user")
         .details("`other` can no longer write to `user` in their conversation. Rooms are not affected.")
-        .errors(&[409, 504])
+        .errors(&[409, 504, 507])
         .for_operate("DELETE /api/users/{user}/blocks/{other}", unblock)
         .summary("unblock_user", "Unblock a user")
         .errors(&[409, 504])
@@ -66,6 +66,7 @@ impl From<RoomError> for ApiError {
                 };
                 Self::new(status, detail).code(cause.code())
             }
+            RoomError::Rejected(line) if let Some(error) = memory_error(&line) => error,
             RoomError::Rejected(line) => access_denied_error(&line).map_or_else(
                 || Self::new(StatusCode::CONFLICT, detail).code("not_stored"),
                 Self::from,

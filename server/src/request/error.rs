@@ -221,8 +221,17 @@ fn outcome_unknown_error(detail: String) -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, detail).with("unknown", true)
 }
 
+/// Returns the 507 error answer if a node's answer `line` says that the cluster is short of memory.
+pub(crate) fn memory_error(line: &str) -> Option<ApiError> {
+    let detail = format!("Refused: {}.", line.strip_prefix("ERR memory ")?);
+    Some(ApiError::new(StatusCode::INSUFFICIENT_STORAGE, detail).code("memory"))
+}
+
 /// Returns the error answer for a command that a node rejected.
 fn rejected(reason: &str) -> ApiError {
+    if let Some(error) = memory_error(reason) {
+        return error;
+    }
     if let Some(refusal) = Refusal::of(reason) {
         return refusal.into();
     }

@@ -66,7 +66,7 @@ impl ErrorKind {
             507,
             "topic_full",
             "The topic is full. At a limit of the cluster, the code is `too_many_topics`, `too_many_groups`, `too_many_tracked`, \
-             `too_many_delayed`, `too_many_schedules` or `run_refused`.",
+             `too_many_delayed`, `too_many_schedules` or `run_refused`. While a node is short of memory, it is `memory`.",
         ),
     ];
 

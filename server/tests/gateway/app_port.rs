@@ -4,6 +4,7 @@ mod claims;
 mod full_disks;
 mod keys;
 mod limits;
+mod memory;
 mod messages;
 mod pacing;
 mod participants;

@@ -245,6 +245,7 @@ impl Broker {
         let disk_space = Arc::new(DiskSpace::new(store.log().clone(), flushed.clone()));
         let batcher = Batcher {
             advances: Arc::default(),
+            memory: Arc::default(),
             disk_space: disk_space.clone(),
             log_format: log_format.clone(),
             raft: raft.clone(),
@@ -262,6 +263,7 @@ impl Broker {
             timings,
         };
         let advances = batcher.advances.clone();
+        let memory = batcher.memory.clone();
         queues.start(batcher, forwarder, ended);
         let replica = Arc::new(Replica {
             own,
@@ -271,6 +273,7 @@ impl Broker {
             next_results_warning_ms: 0.into(),
             log_format,
             disk_space,
+            memory,
             index,
             state,
             watermarks,

@@ -2,6 +2,7 @@
 
 mod answers;
 pub(crate) mod appends;
+mod compat;
 mod full_disk;
 pub(crate) mod handlers;
 pub(crate) mod server;

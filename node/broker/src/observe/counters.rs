@@ -21,6 +21,8 @@ pub struct Counters {
     pub forwarded: AtomicU64,
     /// The number of publishes without a known result: they timed out, or the leader was lost.
     pub timeouts: AtomicU64,
+    /// The number of records that this node refused as the leader, because a member was short of memory.
+    pub memory_refusals: AtomicU64,
     /// The number of records written to subscribers and to members of consumer groups.
     pub delivered: AtomicU64,
     pub connections_open: AtomicU64,

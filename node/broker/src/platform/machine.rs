@@ -7,6 +7,7 @@ use wiber_storage::{Disk, Log, LogOptions, Observer, OpenError, RealDisk, Recove
 
 use crate::platform::{
     faults::Faults,
+    memory::MemoryGauge,
     probe_socket::ProbeSocket,
     transport::{Tcp, Transport},
 };
@@ -20,18 +21,21 @@ pub struct Machine {
     pub drive: Option<Arc<dyn Fn(Writer) + Send + Sync>>,
     /// The socket for time probes. If it is `None`, the node does not measure the clocks of other nodes.
     pub probes: Option<Arc<dyn ProbeSocket>>,
+    /// If it is `None`, the node does not measure its memory, and so is never short of it.
+    pub memory: Option<MemoryGauge>,
     /// The injected faults of `disk` and `transport`. `None` unless [`Self::prepare_faults`] was called.
     pub faults: Option<Faults>,
 }
 
 impl Machine {
-    /// Returns the real disk and the real network. `probes` is set later, when the node has opened its ports.
+    /// Returns the real disk and the real network. The node's start sets `probes` and `memory` later.
     pub fn real() -> Self {
         Self {
             disk: Arc::new(RealDisk::new()),
             transport: Arc::new(Tcp),
             drive: None,
             probes: None,
+            memory: None,
             faults: None,
         }
     }

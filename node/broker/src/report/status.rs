@@ -209,6 +209,7 @@ impl StatusBoard {
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
         status.ended_jobs = replica.log_format.ended_jobs();
+        self.add_memory_status(status, replica);
         if state.is_leader() {
             status.open_log_format = replica.log_format.available_newer_format();
         }
@@ -226,6 +227,14 @@ impl StatusBoard {
         }
         if state.is_leader() && !replica.is_replaced(state) {
             self.add_leader_warnings(status, replica);
+        }
+    }
+
+    fn add_memory_status(&self, status: &mut NodeStatus, replica: &Replica) {
+        status.short_of_memory = replica.memory.short_members(&replica.raft);
+        if let Some((memory, level)) = *replica.memory.own.lock() {
+            status.memory = Some(memory);
+            status.warnings.extend(level.warning(&self.local.member.name));
         }
     }
 

@@ -22,6 +22,7 @@ use crate::{
         disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES},
         log_format::{LogFormat, NewTopics},
         marker_waits::MarkerWaits,
+        memory::Memory,
         purpose,
         results::LargeResultTimers,
     },
@@ -36,6 +37,7 @@ pub(crate) struct Batcher {
     pub log: Log,
     pub advances: Arc<AdvanceRequests>,
     pub disk_space: Arc<DiskSpace>,
+    pub memory: Arc<Memory>,
     pub log_format: Arc<LogFormat>,
     pub clock: Arc<LeaderClock>,
     pub trace: Trace,
@@ -177,6 +179,9 @@ impl Batcher {
                 self.await_lease(term, &batch).await;
                 term_with_lease = Some(term);
             }
+            let Some(batch) = self.fit_memory(term, batch).await else {
+                continue;
+            };
             let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
                 continue;
             };

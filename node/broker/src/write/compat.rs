@@ -109,7 +109,7 @@ impl Batcher {
             .await
     }
 
-    fn is_still_proposable(&self, term: u64, batch: &PendingBatch) -> bool {
+    pub(super) fn is_still_proposable(&self, term: u64, batch: &PendingBatch) -> bool {
         self.raft.is_latest_term(term) && !batch.is_abandoned()
     }
 

@@ -160,9 +160,10 @@ impl Client {
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
             // Do not stop this member if the reply is rejected. The requester chooses the reply's topic, so one request
-            // with a forbidden or full topic could otherwise stop the server.
+            // with a forbidden, full or new topic could otherwise stop the server.
             Err(ReplyError::Publish(PublishError::Rejected(reason)))
-                if denial::is_of_command(&reason) || Refusal::of(&reason) == Some(Refusal::TopicFull) =>
+                if denial::is_of_command(&reason)
+                    || matches!(Refusal::of(&reason), Some(Refusal::TopicFull | Refusal::NoMemory)) =>
             {
                 tracing::warn!(
                     "cannot reply to request {} of {}: {reason}",

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Leader, Operator, Timings,
     clock::{ClusterClock, Lamport},
-    platform::runtime::Process,
+    platform::{memory::MemoryGauge, runtime::Process},
 };
 use wiber_memory_disk::{DiskOp, MemoryDisk};
 use wiber_protocol::config::ClusterConfig;
@@ -70,6 +70,8 @@ pub struct Host {
     /// How many bytes of disk space the log reserves, or 0 for the default. If set, each log file is four times this
     /// size, the same ratio as on a real node.
     pub reserve_bytes: AtomicU64,
+    /// Measures the memory of the node's next process. Without a gauge, the node is never short of memory.
+    pub memory: Mutex<Option<MemoryGauge>>,
     pub index: usize,
     pub name: String,
     pub clock: Arc<SimClock>,
@@ -164,6 +166,7 @@ impl Host {
             excused: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
             reserve_bytes: AtomicU64::new(0),
+            memory: Mutex::default(),
             is_full: AtomicBool::new(false),
             damaged: Mutex::default(),
             damaged_file: Mutex::default(),

@@ -216,6 +216,9 @@ pub enum PublishOutcome {
     Revoked,
     Job(crate::job_op::JobOutcome),
     Chat(crate::chat_op::ChatOutcome),
+    /// The record would add a topic or a row while a member is short of memory. The leader did not append it, so `apply`
+    /// never has this outcome.
+    NoMemory,
 }
 
 /// Published records that a follower forwards to the leader of `term`. The leader of a later term rejects the request,
@@ -425,6 +428,8 @@ pub enum Request {
     /// The node that has formed a new cluster announces it to another founding member. The answer is
     /// [`Response::Probe`].
     Found(FormedCluster),
+    /// The sender is short of memory. It repeats this notice to all members for as long as the shortage lasts.
+    ShortOfMemory,
 }
 
 /// The body of a response.
@@ -462,6 +467,7 @@ pub enum Response {
     /// The next bytes of the snapshot. Empty at its end.
     Cut(Bytes),
     MissingBackups,
+    ShortOfMemory,
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -514,6 +520,7 @@ impl Request {
             | Self::Entries { .. }
             | Self::Configuration { .. }
             | Self::MissingBackups { .. }
+            | Self::ShortOfMemory
             | Self::Cut { .. } => RpcKind::History,
         }
     }
@@ -539,6 +546,7 @@ impl Response {
             | Self::Entries(_)
             | Self::Configuration(_)
             | Self::MissingBackups
+            | Self::ShortOfMemory
             | Self::Cut(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })

@@ -59,6 +59,7 @@ wire! { Fixed:
         31 => DiskReport { spends_reserve },
         33 => MissingBackups { continuous, file },
         34 => Found(formed),
+        35 => ShortOfMemory,
     }
     enum Response {
         1 => Probe(reply),
@@ -80,6 +81,7 @@ wire! { Fixed:
         24 => Configuration(summary as Compact),
         31 => DiskReport(report),
         33 => MissingBackups,
+        35 => ShortOfMemory,
         255 => Refused(reason),
     }
     struct DiskReport { spare_bytes, log_bytes, capacity_bytes, copy_bytes, end_index }
@@ -140,6 +142,7 @@ wire! { Compact:
         30 => Revoked,
         31 => Job(outcome),
         32 => Chat(outcome),
+        33 => NoMemory,
     }
 }
 

@@ -32,6 +32,16 @@ pub struct TopicSize {
     pub bytes: u64,
 }
 
+/// How much memory a node's process uses, and how much it may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MemoryStatus {
+    /// The resident memory of the process, without the page cache.
+    pub own_bytes: u64,
+    /// The size to which `own_bytes` can grow before it reaches a limit. Other programs under the same limit lower it.
+    pub allowed_bytes: u64,
+}
+
 /// The use of the cluster's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -1,4 +1,4 @@
-//! The metrics of the log's format, of cleaning and of the cluster's limits.
+//! The metrics of the log's format, of cleaning, of the node's memory and of the cluster's limits.
 
 use wiber_protocol::status::NodeStatus;
 use wiber_telemetry::metrics::{Kind, Page};
@@ -50,6 +50,7 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             u8::from(status.storage.filling.is_some()),
         );
     }
+    render_memory(page, status);
     // Keep ended jobs out of `wiber_limit_used`, which triggers an alert. Reaching their limit is normal, so they get
     // separate metrics.
     if let Some(ended) = status.ended_jobs {
@@ -71,4 +72,21 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             page.sample("wiber_limit_max", &[("limit", name)], limit.max);
         }
     }
+}
+
+fn render_memory(page: &mut Page, status: &NodeStatus) {
+    if let Some(memory) = status.memory {
+        let help = "The resident memory of this node, without the page cache.";
+        page.write_single_metric(Kind::Gauge, "wiber_memory_own_bytes", help, memory.own_bytes);
+        let help = "The size to which this node's own memory can grow before it reaches a limit.";
+        page.write_single_metric(
+            Kind::Gauge,
+            "wiber_memory_allowed_bytes",
+            help,
+            memory.allowed_bytes,
+        );
+    }
+    let help = "1 while the cluster refuses new topics and rows, because this node is short of memory.";
+    let is_short = status.short_of_memory.contains(&status.id);
+    page.write_single_metric(Kind::Gauge, "wiber_memory_short", help, u8::from(is_short));
 }

@@ -42,6 +42,7 @@ impl Responder<'_> {
             NotStored::Read(error) => self.refuse_read(&error, subject),
             NotStored::NoParticipant => LineError::NOT_A_PARTICIPANT.write(&mut self.out),
             NotStored::Unconfirmed => Reply::TimeoutWaitingCommit.write(&mut self.out),
+            NotStored::NoMemory(reason) => refusals::write_memory_refusal(&reason, &mut self.out),
             NotStored::Refused(reason) => {
                 let text = &format!("{code} {reason}");
                 Reply::Refused { text }.write(&mut self.out);

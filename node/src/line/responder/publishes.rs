@@ -239,6 +239,9 @@ impl Responder<'_> {
             PublishOutcome::TooManyDelayed => Reply::TooManyDelayed {
                 max: limits().delayed_records,
             },
+            PublishOutcome::NoMemory => {
+                return refusals::write_memory_refusal(&self.session.memory_refusal(), &mut self.out);
+            }
             PublishOutcome::NeedsFormat(format) => {
                 reason = self.session.format_refusal(format);
                 Reply::Unavailable { reason: &reason }

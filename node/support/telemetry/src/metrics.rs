@@ -2,6 +2,7 @@
 
 mod histogram;
 mod memory;
+mod own_memory;
 mod page;
 mod proc_file;
 mod process;
@@ -9,6 +10,7 @@ mod process;
 pub use self::{
     histogram::Histogram,
     memory::Memory,
+    own_memory::measure_own_memory,
     page::{Kind, Page},
     process::{render_process, resident_bytes},
 };

@@ -96,6 +96,9 @@ impl Store {
         let is_denied = app_queue == AppQueueState::Denied
             || of_news == Some(UserOutage::Rights)
             || room.is_none() && self.cluster.denial_reason().is_some();
+        let (shortages, _) = self
+            .cluster
+            .map_live_voters(|status| !status.short_of_memory.is_empty());
         let mut failures = self.failures.lock();
         failures.unavailable_since = (!is_denied
             && (room.is_none() || of_news.is_some() || app_queue != AppQueueState::Begun))
@@ -104,6 +107,7 @@ impl Store {
         let causes = [
             (UserOutage::Disk, room.is_some_and(|room| room.bytes == 0)),
             (UserOutage::Topics, room.is_some_and(|room| room.topics == 0)),
+            (UserOutage::Memory, shortages.contains(&true)),
             (
                 UserOutage::Unavailable,
                 failures

@@ -48,7 +48,13 @@ fn node_problems(node: &NodeView) -> Vec<String> {
         .warnings
         .iter()
         .any(|warning| warning.starts_with(LOW_MEMORY));
-    texts.extend(lacks_memory.then(|| format!("{id} is short of memory")));
+    if status.short_of_memory.contains(id) {
+        texts.push(format!(
+            "{id} is short of memory, so new topics and conversations are refused"
+        ));
+    } else if lacks_memory {
+        texts.push(format!("{id} is low on memory"));
+    }
     let of_schedules = status
         .warnings
         .iter()

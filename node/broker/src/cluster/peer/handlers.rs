@@ -212,6 +212,10 @@ impl Handlers {
                 replica.backups.mark_missing(continuous, file);
                 Ok(Response::MissingBackups)
             }
+            Request::ShortOfMemory => {
+                replica.memory.note_shortage(from);
+                Ok(Response::ShortOfMemory)
+            }
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
             | Request::Found(_)

@@ -22,7 +22,7 @@ use super::{
     appends,
 };
 use crate::{
-    cluster::peer::handlers,
+    cluster::peer::{compat, handlers},
     platform::transport::{Connection, FramesIn, FramesOut},
     replica::ReplicaCell,
     rpc::{
@@ -114,6 +114,7 @@ async fn read_requests(
     let mut append_queue = None;
     let mut registered: Option<InboundConnection> = None;
     let mut peer_format = None;
+    let mut peer_frames = 1;
     loop {
         let frame = match input.next().await {
             None => return "the peer closed the connection".to_owned(),
@@ -149,6 +150,7 @@ async fn read_requests(
         record_request(&header, &request, &server);
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
+            peer_frames = hello.frames;
         }
         // Remember the newest log format that the peer supports, from its `Hello`. Repeat that on each `History`
         // request, because broken connections can make this node mistake the peer for an older version.
@@ -185,7 +187,7 @@ async fn read_requests(
                 );
                 let answers = answers.clone();
                 crate::platform::runtime::spawn(async move {
-                    let response = Response::Forward(wait.await);
+                    let response = Response::Forward(compat::readable_reply(wait.await, peer_frames));
                     answers.send(header, kind, response).await;
                 });
             }

@@ -120,6 +120,7 @@ impl Calls {
         let records = vec![self.change_record(topic, change)];
         match self.session.commit_change(&replica, records).await?[0] {
             PublishOutcome::Chat(ChatOutcome::Changed(has_changed)) => Ok(has_changed),
+            PublishOutcome::NoMemory => Err(NotStored::NoMemory(self.session.memory_refusal()).into()),
             outcome => Err(refusal(outcome)),
         }
     }

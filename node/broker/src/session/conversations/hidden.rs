@@ -33,6 +33,9 @@ pub enum NotStored {
     /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
+    /// A member is short of memory. The text names it.
+    #[error("{0}")]
+    NoMemory(String),
     #[error("the person is not in the conversation or room")]
     NoParticipant,
     /// The outcome is unknown: the change might have been stored. It is safe to try again.

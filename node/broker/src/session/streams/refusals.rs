@@ -34,6 +34,7 @@ impl Session {
                 10027,
                 "maximum number of topics reached: raise limits.max_topics in cluster.yaml",
             ),
+            PublishOutcome::NoMemory => ApiError::new(500, 10028, self.memory_refusal()),
             PublishOutcome::TooManyTracked => static_error(
                 503,
                 10077,

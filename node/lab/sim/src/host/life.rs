@@ -71,6 +71,7 @@ impl Host {
         disk.create_dir_all(&folder)?;
         let machine = Machine {
             faults: None,
+            memory: self.memory.lock().clone(),
             disk: disk.clone(),
             transport: self.network.endpoint(self.index),
             drive: Some(self.log_writer_spawner(&running)),
@@ -119,6 +120,9 @@ impl Host {
             run_seed: running.process.random_u64(),
         }));
         *running.broker.lock() = Some(broker.clone());
+        if self.memory.lock().is_some() {
+            runtime::spawn(broker.clone().watch_memory());
+        }
         let ended = CancellationToken::new();
         let _ends_with_this = ended.clone().drop_guard();
         self.network.listen(

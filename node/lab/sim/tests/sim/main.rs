@@ -18,6 +18,7 @@ mod history;
 mod hung_disks;
 mod imports;
 mod locators;
+mod memory;
 mod mutants;
 mod pairs;
 mod pattern_deletions;

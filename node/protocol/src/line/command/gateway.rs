@@ -3,7 +3,8 @@
 use super::words::next_word;
 use crate::line::error::LineError;
 
-const USAGE_REFUSING: LineError = LineError::Usage("REFUSING disk|topics|unavailable|connections|rights");
+const USAGE_REFUSING: LineError =
+    LineError::Usage("REFUSING disk|topics|unavailable|connections|rights|memory");
 
 /// Why a gateway refuses all users of an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +15,7 @@ pub enum UserOutage {
     Unavailable,
     Connections,
     Rights,
+    Memory,
 }
 
 impl UserOutage {
@@ -23,6 +25,7 @@ impl UserOutage {
         Self::Unavailable,
         Self::Connections,
         Self::Rights,
+        Self::Memory,
     ];
 
     /// Returns the name in `REFUSING` and in the metrics.
@@ -33,6 +36,7 @@ impl UserOutage {
             Self::Unavailable => "unavailable",
             Self::Connections => "connections",
             Self::Rights => "rights",
+            Self::Memory => "memory",
         }
     }
 
@@ -58,6 +62,10 @@ impl UserOutage {
             Self::Rights => {
                 "a gateway refuses its users, because the nodes deny it access; its login needs monitor, and \
                  publish and subscribe for >"
+            }
+            Self::Memory => {
+                "no user can begin a conversation or join a room, because a node is short of memory; give that \
+                 node more memory or delete topics"
             }
         }
     }

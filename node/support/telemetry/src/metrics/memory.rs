@@ -53,9 +53,9 @@ pub(super) fn render(page: &mut Page) {
 }
 
 /// A function that reads a file as text. It returns an empty string if the file is missing.
-type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
+pub(super) type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 
-fn tightest_limit(read: ReadFile<'_>) -> Option<Memory> {
+pub(super) fn tightest_limit(read: ReadFile<'_>) -> Option<Memory> {
     let info = read(Path::new("/proc/meminfo"));
     let bytes = |key| Some(number_after::<u64>(&info, key)? << 10);
     let machine = (bytes("MemTotal:").zip(bytes("MemAvailable:"))).map(|(total, available)| Memory {
