@@ -94,6 +94,7 @@ with ThreadPoolExecutor(3) as pool:
             pool.submit(passes, proxy.a_bucket_is_reached_through_a_proxy, False),
             pool.submit(passes, trials.requests_are_few_and_the_backup_is_close, 120),
             pool.submit(passes, trials.kept_moments_are_restored_from_a_throttled_bucket, 20),
+            pool.submit(passes, trials.a_short_log_gets_a_base_long_before_a_day_has_passed),
             pool.submit(passes, trials.a_writer_takes_over_only_from_a_silent_one),
             pool.submit(passes, fresh.a_bucket_without_a_base_is_reported_and_mended),
             pool.submit(passes, fresh.an_overwritten_piece_in_a_bucket_is_read_first),

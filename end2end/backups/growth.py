@@ -54,7 +54,7 @@ def a_history_is_uploaded_once_although_its_start_is_cut(lab: Lab, _: float) -> 
 
     for number in range(4):
         cluster.ok("pub", "journal", text := f"message {number}")
-        until(text, lambda: is_in_bucket(text))  # noqa: B023
+        until(text, lambda: is_in_bucket(text))
     assert bases(follower) == 1 and s3.uploaded_bytes < 1.1e6 * HISTORY_MB
 
     # Cleaning copies the history within the log, so the backup gets it a second time, but not a third. Only the piece

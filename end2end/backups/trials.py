@@ -98,6 +98,13 @@ def fill(cluster: Cluster, megabytes: int) -> None:
             assert all(answers.readline().startswith(b"OK") for _ in range(10))
 
 
+def a_short_log_gets_a_base_long_before_a_day_has_passed(lab: Lab, _: float) -> None:
+    cluster = Cluster(lab, 1, "retention: { max_bytes: 64MiB }\n").start()
+    follower = follow(cluster, lab.folder / "backup")
+    fill(cluster, 300)
+    until("a base after the cuts", lambda: bases(follower) == 2)
+
+
 def peak_mb(process: Process) -> float:
     """Waits for the process to succeed, and returns its largest resident memory."""
     _, status, usage = os.wait4(process.running.pid, 0)

@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    io::Read,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
@@ -12,12 +13,11 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use wiber_folder::backup::{FULL_PIECE_BYTES, HEADER_BYTES, Header, Piece, Reader, arrival_time_us};
-use wiber_protocol::entry::Entry;
+use wiber_folder::backup::{HEADER_BYTES, Header, Piece, Reader};
 
 use super::{
     PAUSE,
-    catalog::{Base, Catalog, Parts},
+    catalog::{Base, Catalog, ListedPiece, Parts},
     claim::{self, Changed, WouldMixBackups},
     follow::Follower,
     nodes,
@@ -58,11 +58,7 @@ impl Follower<'_> {
             let mut start = std::mem::take(&mut *unstored.lock());
             start.truncate(HEADER_BYTES + std::mem::take(&mut reader.snapshot).len());
             self.store_parts(base, &start.into(), &mut parts, files)?;
-            bytes += self.store_missing_entries(base, || {
-                unstored.lock().clear();
-                let entry = reader.next_entry().context("cannot take a base")?;
-                entry.context("cannot take a base: its entries end early")
-            })?;
+            bytes += self.store_missing_entries(base, &mut reader)?;
         } else {
             loop {
                 let entry = reader.next_entry().context("cannot take a base")?;
@@ -130,48 +126,47 @@ impl Follower<'_> {
         self.retry_request(|| self.store.put(&key, content))
     }
 
-    /// Stores the entries of a thin base that no piece has, and returns their size. `next_entry` yields all entries of
-    /// the base, and is not called after the last missing one.
-    fn store_missing_entries(
-        &self,
-        base: Base,
-        mut next_entry: impl FnMut() -> anyhow::Result<Entry>,
-    ) -> anyhow::Result<u64> {
+    /// Stores the entries after the cut of a thin base that none of its pieces has, and returns their size.
+    fn store_missing_entries(&self, base: Base, reader: &mut Reader<impl Read>) -> anyhow::Result<u64> {
         // The newest entries are about to be stored anyway.
         self.await_pieces();
-        self.confirm_history()?;
-        let missing = self.progress.lock().catalog.missing_entries(base);
-        let mut stored_bytes = 0;
-        let mut previous = None;
+        let missing = {
+            let progress = self.progress.lock();
+            // The base cannot use a piece that spans its cut. So that piece must be stored by now, and all the rest of it
+            // counts as missing, also where it reaches beyond the base.
+            let (at, _) = progress
+                .position
+                .filter(|(at, _)| at.index + 1 >= base.first_needed())
+                .context("cannot take a base: the pieces have not reached the cluster's cut yet")?;
+            progress.catalog.missing_entries(base, base.index.max(at.index))
+        };
+        let mut bytes = 0;
         for gap in missing {
-            let mut first_index = *gap.start();
-            while first_index <= *gap.end() {
-                let mut entries = Vec::new();
-                let mut bytes = 0;
-                while bytes < FULL_PIECE_BYTES && gap.contains(&(first_index + entries.len() as u64)) {
-                    let entry = next_entry()?;
-                    if entry.log_id.index < first_index {
-                        previous = Some(entry.checksum());
-                    } else {
-                        bytes += entry.bytes().len();
-                        entries.push(entry);
-                    }
-                }
-                let time_us = entries.iter().rev().find_map(arrival_time_us).unwrap_or(0);
-                let piece = Piece {
-                    cluster_id: self.cluster_id,
-                    time_us: time_us.min(base.time_us).max(0),
-                    first_index,
-                    previous,
-                    entries,
+            let mut next = *gap.start();
+            while next <= *gap.end() {
+                let stored = if next == 0 {
+                    self.store_first_entry(reader)?
+                } else {
+                    let copied = self.copy_entries(&(next..=*gap.end()))?;
+                    copied.context("cannot take a base: the cluster has cut its log meanwhile")?
                 };
-                self.store_copy(&piece)?;
-                previous = piece.entries.last().map(Entry::checksum);
-                first_index += piece.entries.len() as u64;
-                stored_bytes += bytes as u64;
+                next = stored.end.index + 1;
+                bytes += stored.bytes;
             }
         }
-        Ok(stored_bytes)
+        Ok(bytes)
+    }
+
+    /// Stores the log's entry 0. It comes from `reader`, because a request for a piece names the entry before it.
+    fn store_first_entry(&self, reader: &mut Reader<impl Read>) -> anyhow::Result<ListedPiece> {
+        let entry = reader.next_entry().context("cannot take a base")?;
+        self.store_copy(&Piece {
+            cluster_id: self.cluster_id,
+            time_us: 0,
+            first_index: 0,
+            previous: None,
+            entries: entry.into_iter().collect(),
+        })
     }
 
     /// Registers a new base, and decides whether it is thin. If log entries are not being backed up yet, they will be
@@ -198,9 +193,9 @@ impl Follower<'_> {
         Ok(base)
     }
 
-    /// Waits until the backed-up log reaches the last entry of the new full backup. Returns false on a timeout.
+    /// Waits until the backed-up log reaches the last entry of the new base. Returns false on a timeout.
     ///
-    /// This prevents a gap in the log. After a crash, the backup resumes after the newest full backup, so it would
+    /// This prevents a gap in the log. After a crash, the backup resumes after the newest base, so it would
     /// never fetch earlier entries that are still missing.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
@@ -221,7 +216,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Warns if a file of the oldest kept full backup is missing. The loss cannot be repaired, but the user should know
+    /// Warns if a file of the oldest kept base is missing. The loss cannot be repaired, but the user should know
     /// if an expiry rule of the store deletes files earlier than `--keep` says.
     pub(super) fn check_oldest_base(&self) {
         let oldest = {

@@ -13,6 +13,9 @@
 //! The parts of a *full* base add up to a backup file: the snapshot at the cluster's last cut, and all later entries.
 //! The parts of a *thin* base end after the snapshot, and its entries are in pieces. So bases share the log.
 
+#[cfg(test)]
+pub(super) mod samples;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
@@ -283,6 +286,12 @@ impl Catalog {
         self.pieces.iter().copied().max_by_key(|piece| piece.end)
     }
 
+    /// Returns the time of a piece that ends with the entry `index`.
+    pub(super) fn time_of(&self, index: u64) -> Option<i64> {
+        let piece = self.pieces.iter().rfind(|piece| piece.end.index == index)?;
+        Some(piece.end.time_us)
+    }
+
     pub(super) fn find_piece(&self, key: &str) -> Option<ListedPiece> {
         let (_, name) = key.split_once("/log/")?;
         let named = ListedPiece::parse(name, 0)?;
@@ -341,49 +350,6 @@ impl Catalog {
             .chain(self.bases.keys().map(|base| base.moment()))
             .chain(self.extent.newest)
             .max()
-    }
-}
-
-/// Catalogs for tests, in which the time of each entry equals its index.
-#[cfg(test)]
-pub(super) mod samples {
-    use super::{Base, Catalog, ClusterId, ListedPiece, Moment};
-
-    pub(crate) fn moment(index: u64) -> Moment {
-        let time_us = index.cast_signed();
-        Moment { index, time_us }
-    }
-
-    pub(in crate::backup) fn full(index: u64) -> Base {
-        Base {
-            index,
-            time_us: index.cast_signed(),
-            pieces_from: None,
-        }
-    }
-
-    pub(in crate::backup) fn thin(first: u64, index: u64) -> Base {
-        Base {
-            pieces_from: Some(first),
-            ..full(index)
-        }
-    }
-
-    /// Each of `pieces` is the first and the last index of a piece.
-    pub(in crate::backup) fn catalog(bases: &[Base], pieces: &[(u64, u64)]) -> Catalog {
-        let id = ClusterId(7);
-        let bases = bases.iter().map(|base| Catalog::base_key(id, *base, None));
-        let pieces = pieces.iter().map(|&(first, last)| {
-            let end = moment(last);
-            Catalog::piece_key(id, ListedPiece { first, end, bytes: 1 })
-        });
-        let files: Vec<_> = bases.chain(pieces).map(|key| (key, 1)).collect();
-        Catalog::from_files(id, &files)
-    }
-
-    pub(in crate::backup) fn spans(pieces: impl IntoIterator<Item = ListedPiece>) -> Vec<(u64, u64)> {
-        let span = |piece: ListedPiece| (piece.first, piece.end.index);
-        pieces.into_iter().map(span).collect()
     }
 }
 

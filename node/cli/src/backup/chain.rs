@@ -51,23 +51,21 @@ impl Catalog {
         })
     }
 
-    /// Returns the entries that a thin base takes from pieces, but that no piece has. A full base lacks none.
-    pub(super) fn missing_entries(&self, base: Base) -> Vec<RangeInclusive<u64>> {
+    /// Returns the entries up to `last` that a thin base takes from pieces, but that none of its pieces has. For a full
+    /// base, returns none.
+    pub(super) fn missing_entries(&self, base: Base, last: u64) -> Vec<RangeInclusive<u64>> {
         let mut missing = Vec::new();
         let Some(mut next) = base.pieces_from else {
             return missing;
         };
-        for piece in self
-            .usable_pieces(base)
-            .take_while(|piece| piece.first <= base.index)
-        {
+        for piece in self.usable_pieces(base).take_while(|piece| piece.first <= last) {
             if piece.first > next {
                 missing.push(next..=piece.first - 1);
             }
             next = next.max(piece.end.index + 1);
         }
-        if next <= base.index {
-            missing.push(next..=base.index);
+        if next <= last {
+            missing.push(next..=last);
         }
         missing
     }
@@ -192,7 +190,15 @@ mod tests {
     fn a_thin_base_uses_no_piece_with_entries_from_before_its_cut() {
         let base = thin(13, 30);
         let catalog = catalog(&[base], &[(11, 14), (15, 20), (24, 28)]);
-        assert_eq!(catalog.missing_entries(base), [13..=14, 21..=23, 29..=30]);
+        assert_eq!(catalog.missing_entries(base, 30), [13..=14, 21..=23, 29..=30]);
         assert_eq!(catalog.last_restorable_moment(base), None);
+    }
+
+    #[test]
+    fn a_piece_that_spans_the_cut_and_the_end_of_a_thin_base_leaves_a_gap_behind_the_base() {
+        let base = thin(13, 15);
+        let catalog = catalog(&[base], &[(11, 18), (19, 20)]);
+        let missing = catalog.missing_entries(base, 20);
+        assert_eq!(missing.first(), Some(&(13..=18)));
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Reads the catalog of backup files. Makes sure that each restorable range begins with a complete full backup, and
+/// Reads the catalog of backup files. Makes sure that each restorable range begins with a complete base, and
 /// ends with an intact file of log entries.
 fn read_checked_catalog(store: &Store) -> anyhow::Result<Catalog> {
     let (mut catalog, mut checked) = (Catalog::read_existing(store)?, 0);
@@ -169,7 +169,7 @@ fn check_base(store: &Store, catalog: &Catalog, base: Base) -> anyhow::Result<Op
 fn unexplained_gaps(store: &Store, listed: &Catalog) -> Vec<Fault> {
     let is_explained = |index: u64| {
         let mut later = listed.bases.keys().filter(|base| base.index > index);
-        let next = later.find(|base| listed.missing_entries(**base).is_empty());
+        let next = later.find(|base| listed.missing_entries(**base, base.index).is_empty());
         next.is_some_and(|base| {
             stored::parts_of(store, listed.cluster_id, *base).is_ok_and(|parts| parts.follows_gap)
         })
@@ -185,7 +185,7 @@ fn unexplained_gaps(store: &Store, listed: &Catalog) -> Vec<Fault> {
         }
     }
     for &base in listed.bases.keys() {
-        if let Some(missing) = listed.missing_entries(base).first()
+        if let Some(missing) = listed.missing_entries(base, base.index).first()
             && !is_explained(base.index)
         {
             gaps.push(Fault {

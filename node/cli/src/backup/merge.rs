@@ -4,7 +4,7 @@
 //! a request each. The small pieces stay for `--keep`, see `expiry.rs`.
 
 use anyhow::ensure;
-use wiber_folder::backup::{FULL_PIECE_BYTES, Piece};
+use wiber_folder::backup::FULL_PIECE_BYTES;
 
 use super::{
     catalog::{Catalog, ListedPiece},
@@ -50,22 +50,15 @@ impl Follower<'_> {
         let Some(run @ [first, .., last]) = next_merge(&chain) else {
             return Ok(false);
         };
-        let Some(mut piece) = self.fetch_again(first.first - 1)? else {
+        let Some(merged) = self.copy_entries(&(first.first..=last.end.index))? else {
             self.progress.lock().cut_through = last.end.index;
             return Ok(true);
         };
-        piece.entries.retain(|entry| entry.log_id.index <= last.end.index);
-        let end = piece.entries.last().map(|entry| entry.log_id.index);
         ensure!(
-            end == Some(last.end.index),
+            merged.end.index == last.end.index,
             "cannot merge pieces: the node does not have log entry {} yet",
             last.end.index
         );
-        self.confirm_history()?;
-        self.store_copy(&Piece {
-            time_us: last.end.time_us,
-            ..piece
-        })?;
         let mut scrub = self.scrub.lock();
         for small in run {
             scrub.forget(&Catalog::piece_key(self.cluster_id, *small));

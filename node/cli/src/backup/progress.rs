@@ -42,7 +42,7 @@ pub(super) enum BaseNeed {
 pub(super) struct Progress {
     pub catalog: Catalog,
     /// The last log entry that the backup covers, and its checksum. The entry is either stored already, or part of a
-    /// full copy that is in progress. `None` until the first full copy has begun.
+    /// base that is in progress. `None` until the first base has begun.
     pub position: Option<(Moment, Option<u32>)>,
     /// Set while entries are missing between the newest base and `position`.
     pub has_gap: bool,
@@ -55,9 +55,9 @@ pub(super) struct Progress {
     /// The end of a piece that a restore could fail on, but that may still be in the store. A base that would need
     /// entries up to here is a full one.
     suspect_end: Option<u64>,
-    /// The last log entry in the newest base (a full copy of the state) that this backup writer has started to store.
+    /// The last log entry in the newest base that this backup writer has started to store.
     pub base_index: u64,
-    /// Set while a lost file forces the backup to take a new full copy (base). Lists the files of the broken bases,
+    /// Set while a lost file forces the backup to take a new base. Lists the files of the broken bases,
     /// which are deleted once the new one is stored.
     pub mending: Option<Vec<String>>,
     /// Set while checks of the backup store fail. Holds the newest backed-up time as of the first failure.
@@ -145,7 +145,7 @@ impl Progress {
             warn(&format!("{store} has lost its bases; taking a new base"));
         }
         // If a damaged backup file could not be deleted, a restore would fail at that file. The backup must then start
-        // over with a new full copy.
+        // over with a new full base.
         let position = stored_end(store, &catalog).filter(|_| undeleted.is_empty());
         let restorable = catalog
             .newest_base()
@@ -166,8 +166,7 @@ impl Progress {
         }
     }
 
-    /// Returns the backup's current position, if a full copy and the incremental files after it can restore that
-    /// position.
+    /// Returns the backup's current position, if a base and its pieces can restore that position.
     pub(super) fn restorable_position(&self) -> Option<Moment> {
         let (at, _) = self.position?;
         (!self.has_gap).then_some(at)

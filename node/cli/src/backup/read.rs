@@ -35,8 +35,8 @@ pub(crate) struct Entries<'a, R> {
     base: Reader<R>,
     is_in_base: bool,
     pieces: Box<dyn Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> + 'a>,
-    /// The unread entries of the backup's current piece (incremental part). `time_us` is the time of that piece, or of
-    /// the full backup while that is being read.
+    /// The unread entries of the backup's current piece. `time_us` is the time of that piece, or of
+    /// the base while that is being read.
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
     until: Until,
@@ -49,7 +49,7 @@ pub(crate) struct Entries<'a, R> {
     has_ended: bool,
 }
 
-/// The error for a full backup (base) that cannot be read. A restore from an earlier one may still work.
+/// The error for a base that cannot be read. A restore from an earlier one may still work.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub(crate) struct BadBase(pub anyhow::Error);
@@ -225,7 +225,7 @@ pub(super) fn last_moment_text(Moment { index, time_us }: Moment) -> String {
 }
 
 impl Catalog {
-    /// Returns the bases (full backups) that can restore the moment `until`, best first. Also returns the time of that
+    /// Returns the bases that can restore the moment `until`, best first. Also returns the time of that
     /// moment, if it is known.
     pub(super) fn bases_for(&self, until: Until) -> anyhow::Result<(Vec<Base>, Option<i64>)> {
         let (ranges, end) = (self.ranges(), self.end().unwrap_or_default());
@@ -245,7 +245,7 @@ impl Catalog {
             .filter(|base| self.last_restorable_moment(*base).is_some_and(reaches))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // Also try the first full backup that ends at or after the wanted entry. It contains the whole log as it
+            // Also try the first base that ends at or after the wanted entry. It contains the whole log as it
             // was then. If that includes the wanted entry, the restore can stop partway through this backup.
             bases.extend(self.bases.keys().find(|base| !is_before(base.moment())));
         }
@@ -286,7 +286,9 @@ impl Catalog {
 
     /// Says why no base can be restored.
     fn describe_unusable_bases(&self) -> String {
-        let missing = self.newest_base().map(|base| self.missing_entries(base));
+        let missing = self
+            .newest_base()
+            .map(|base| self.missing_entries(base, base.index));
         match missing.as_deref() {
             Some([gap, ..]) => self.describe_gap(gap),
             _ => "it has no complete base yet".to_owned(),

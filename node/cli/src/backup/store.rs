@@ -189,12 +189,13 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     parents.filter(|folder| folder.is_dir()).try_for_each(sync_folder)
 }
 
+/// Lists a folder in the order of a bucket's listing. So the bases come before the pieces, and the listing has all
+/// pieces that were stored before a listed base.
 fn walk(root: &Path, prefix: &str, all: &mut Vec<(String, u64)>) -> anyhow::Result<()> {
-    for entry in none_if_missing(fs::read_dir(root.join(prefix)))?
-        .into_iter()
-        .flatten()
-    {
-        let entry = entry?;
+    let entries = none_if_missing(fs::read_dir(root.join(prefix)))?;
+    let mut entries: Vec<_> = entries.into_iter().flatten().collect::<io::Result<_>>()?;
+    entries.sort_by_cached_key(fs::DirEntry::file_name);
+    for entry in entries {
         let key = format!("{prefix}{}", entry.file_name().to_string_lossy());
         match none_if_missing(fs::metadata(entry.path()))? {
             Some(about) if about.is_file() => all.push((key, about.len())),

@@ -18,8 +18,7 @@ use super::{
 };
 use crate::output::warn;
 
-/// Limits on the incremental parts (pieces) of a backup that are fetched at the same time: their number, and their
-/// total size.
+/// Limits on the pieces that are fetched at the same time: their number, and their total size.
 const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
 
@@ -105,7 +104,7 @@ pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: ListedPie
     Ok(piece)
 }
 
-/// Reads the pieces (incremental parts) of a backup. Fetches several at a time, but returns them in order.
+/// Reads the pieces of a backup. Fetches several at a time, but returns them in order.
 pub(super) fn read_pieces(
     store: &Store,
     cluster_id: ClusterId,

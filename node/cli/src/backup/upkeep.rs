@@ -124,7 +124,7 @@ impl Follower<'_> {
             }
             Err(error) => return Err(error),
         };
-        let is_cut = self.fetch_again(first_index.saturating_sub(1))?.is_none();
+        let is_cut = self.fetch(&mut 0, first_index.saturating_sub(1), None)?.is_none();
         if !is_cut {
             self.progress.lock().uncut_at = at;
         }
