@@ -122,9 +122,9 @@ ROWS: dict[Callable[[Node, int], str], int] = {
 
 
 @contextlib.contextmanager
-def started_node(cluster_size: int) -> Iterator[Node]:
+def started_node() -> Iterator[Node]:
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        node = Node(options.node_binary, Path(folder), options.port, cluster_size)
+        node = Node(options.node_binary, Path(folder), options.port)
         try:
             yield node
         finally:
@@ -133,26 +133,23 @@ def started_node(cluster_size: int) -> Iterator[Node]:
 
 names = [row.__name__ for row in ROWS]
 parser = argparse.ArgumentParser(description=__doc__)
-parser.add_argument("rows", nargs="*", default=names, help=f"some of {', '.join(names)}; or chat, which runs only if named")
+parser.add_argument(
+    "rows", nargs="*", default=names, help=f"some of {', '.join(names)}; or chat, which runs only if named"
+)
 parser.add_argument("--node-binary", default="target/release/wiber-node")
-parser.add_argument("--dir", default="target", help="a folder on a real disk with 15 GB of space")
+parser.add_argument("--dir", default="target", help="a folder on a real disk with 15 GB of space, or 21 GB for chat")
 parser.add_argument("--port", type=int, default=7391)
 parser.add_argument("--quick", action="store_true", help="only the smaller size")
-parser.add_argument("--conversations", type=int, help="of the row chat: a million, or a tenth of that with --quick")
-parser.add_argument("--messages", type=int, help="of the row chat: ten for each conversation")
+chat.add_options(parser)
 options = parser.parse_args()
 if unknown := set(options.rows) - {*names, "chat"}:
     parser.error(f"there is no row {unknown.pop()}")
 if "chat" in options.rows:
-    conversations = options.conversations or (100_000 if options.quick else 1_000_000)
-    total = options.messages or 10 * conversations
-    if conversations < chat.MIN_CONVERSATIONS or total < 2 * conversations:
-        parser.error(f"chat needs at least {chat.MIN_CONVERSATIONS} conversations, and two messages for each")
-    print(f"chat, {total:,} messages in {conversations:,} conversations, on one of three nodes:", flush=True)
-    with started_node(3) as running:
-        for figure in chat.run(running, conversations, total):
-            print(f"  {figure}", flush=True)
+    try:
+        chat.run(options)
+    except chat.UsageError as error:
+        parser.error(str(error))
 for row, least in ROWS.items():
     for size in [least, 10 * least][: 1 if options.quick else 2] if row.__name__ in options.rows else []:
-        with started_node(1) as running:
+        with started_node() as running:
             print(f"{row.__name__}, {size:,}: {row(running, size)}", flush=True)

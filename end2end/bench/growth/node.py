@@ -1,22 +1,27 @@
-"""The measured node, which is the first of its cluster, and connections to its ports. Needs Linux."""
+"""The measured node, which is the only one of its cluster, and connections to its ports. Needs Linux."""
 
-import contextlib
 import itertools
 import json
 import os
+import re
 import socket
+import sys
 import time
 import urllib.request
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
 
-from nodes import Nodes, wait_for
+from nodes import Nodes
+
+from page_cache import evict
+
+START_LIMIT_S = 1_800
+ATTEMPTS = 20
 
 
 class Connection:
     def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=300)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=START_LIMIT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.lines = self.socket.makefile("rb", 1 << 20)
 
@@ -42,9 +47,15 @@ class Connection:
     def ask_all(self, commands: Iterable[str]) -> None:
         rest = iter(commands)
         while part := list(itertools.islice(rest, 2_000)):
-            self.socket.sendall("\n".join([*part, ""]).encode())
-            for _ in part:
-                self.until(b"OK")
+            self.send_all(part)
+            self.await_answers(len(part))
+
+    def send_all(self, commands: Sequence[str]) -> None:
+        self.socket.sendall("\n".join([*commands, ""]).encode())
+
+    def await_answers(self, count: int) -> None:
+        for _ in range(count):
+            self.until(b"OK")
 
     def request(self, subject: str, body: object) -> bytes:
         """Sends a request to the NATS port."""
@@ -56,16 +67,17 @@ class Connection:
 
 
 class Node:
-    def __init__(self, binary: str, folder: Path, port: int, count: int = 1) -> None:
-        self.nodes = Nodes(folder.absolute(), count, port, has_nats=True)
+    def __init__(self, binary: str, folder: Path, port: int, *, configuration: str = "") -> None:
+        """`configuration` has further lines for `cluster.yaml`."""
+        self.nodes = Nodes(folder.absolute(), count=1, first_port=port, has_nats=True)
+        self.nodes.config.write_text(self.nodes.config.read_text() + configuration)
         self.binary, self.data, self.port = Path(binary).absolute(), folder / "n0", port
         self.start()
 
     def start(self) -> float:
         """Starts the node, and returns the seconds until it acknowledges its first publish."""
         began = time.monotonic()
-        stopped = [at for at in range(len(self.nodes.ports)) if at not in self.nodes.processes]
-        self.nodes.start(*stopped, program=self.binary, options=["--data-root", self.nodes.folder])
+        self.nodes.start(program=self.binary, options=["--data-root", self.nodes.folder])
         self.process = self.nodes.processes[0]
         while True:
             try:
@@ -73,7 +85,7 @@ class Node:
                 self.line.ask("PUB started x")
                 return time.monotonic() - began
             except ConnectionError:
-                if self.process.poll() is not None or time.monotonic() - began > 300:
+                if self.process.poll() is not None or time.monotonic() - began > START_LIMIT_S:
                     self.kill()
                     raise
                 time.sleep(0.01)
@@ -83,33 +95,26 @@ class Node:
 
     def restart(self) -> float:
         """Kills the node, and starts it without any of its files in the page cache."""
-        self.nodes.kill(0)
-        for path in filter(Path.is_file, self.data.rglob("*")):
-            with path.open("rb") as file:
-                os.fsync(file)
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        self.kill()
+        evict(self.data, flush=True)
         return self.start()
 
-    def fill_page_cache(self) -> None:
-        for path in filter(Path.is_file, self.data.rglob("*")):
-            # The running node may have replaced the file.
-            with contextlib.suppress(FileNotFoundError):
-                path.read_bytes()
+    def repeat(self, commands: Sequence[str], error: ConnectionError) -> None:
+        """Sends the commands again on a new connection, after they have failed with `error`."""
+        for _ in range(ATTEMPTS):
+            print(f"repeating after {error}", file=sys.stderr)
+            try:
+                self.line = Connection(self.port)
+                self.line.ask_all(commands)
+                return
+            except ConnectionError as next_error:
+                error = next_error
+                time.sleep(1)
+        raise error
 
-    def catch_up(self) -> float:
-        """Waits until the node answers a strong read, and returns the seconds that this took."""
-        began, self.line = time.monotonic(), Connection(self.port)
-        wait_for("the node catches up", lambda: self.line.ask("READ started --last 1"))
-        return time.monotonic() - began
-
-    @staticmethod
-    def status(port: int) -> dict[str, Any]:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port + 100}/status") as answer:
-            return dict(json.load(answer))
-
-    def leader_port(self) -> int:
-        ports = self.nodes.ports
-        return wait_for("a leader", lambda: [port for port in ports if self.status(port)["role"] == "leader"])[0]
+    def metric(self, name: str) -> float:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.port + 100}/metrics") as answer:
+            return float(re.findall(rf"^{name} (\S+)", answer.read().decode(), re.MULTILINE)[0])
 
     def stream(self) -> Connection:
         """Creates the stream S over `s.>`, and returns a connection to the NATS port."""
@@ -124,3 +129,35 @@ class Node:
     def processor_us(self) -> float:
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) * 1e6 / os.sysconf("SC_CLK_TCK")
+
+    def memory(self) -> str:
+        anonymous_bytes = self.figure("status", "RssAnon") * 1024
+        resident_bytes = self.figure("status", "VmRSS") * 1024
+        return f"{anonymous_bytes / 1e6:,.0f} MB anonymous, {resident_bytes / 1e6:,.0f} MB resident"
+
+    def take_peak_bytes(self) -> int:
+        """Returns the peak of the resident memory since the last call, or since the start."""
+        peak_bytes = self.figure("status", "VmHWM") * 1024
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
+        return peak_bytes
+
+    def sending_threads(self) -> list[Path]:
+        """Returns the folders in /proc of the threads that a send passes through: the runtime's, and the log's writer.
+
+        Linux lists threads in the order of their creation. The runtime's workers precede the thread `tasks`. Threads
+        for background work follow it, and may end at any time.
+        """
+        threads: list[Path] = []
+        has_runtime = False
+        for thread in Path(f"/proc/{self.process.pid}/task").iterdir():
+            try:
+                name = (thread / "comm").read_text().strip()
+            except (FileNotFoundError, ProcessLookupError):
+                # Only a thread for background work ends.
+                continue
+            if name == "log-writer":
+                return [*threads, thread]
+            if not has_runtime:
+                threads.append(thread)
+            has_runtime = has_runtime or name == "tasks"
+        raise LookupError("the node has no thread log-writer")
