@@ -306,6 +306,16 @@ impl Index {
         }
     }
 
+    /// Deletes a file, but not durably.
+    fn unlink_if_present(&self, path: &Path) -> io::Result<()> {
+        match self.disk.unlink(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(error_with_path(path, "cannot delete", &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn cut_path(&self) -> PathBuf {
         self.dir.join(CUT_SNAPSHOT_FILE)
     }

@@ -125,9 +125,9 @@ impl Topics {
             .map(|(_, name)| name)
     }
 
-    /// Returns the log index at which the cluster's retention would reach more than `count` topics.
-    pub fn retention_index_beyond(&self, count: usize) -> Option<u64> {
-        self.summary.retained.iter().nth(count).map(|(index, _)| *index)
+    /// Returns whether the oldest span of any topic without settings is merged.
+    pub fn has_merged_retained_spans(&self) -> bool {
+        (self.summary.merged.last()).is_some_and(|(deleter, _)| *deleter == Deleter::ClusterRetention)
     }
 
     /// Returns the omitted topics that this state was asked for. If there are any, the state is wrong.

@@ -195,6 +195,8 @@ impl Broker {
         let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
         let (watermarks, deliveries, local_members) =
             <(Arc<Watermarks>, Arc<Deliveries>, Arc<LocalMembers>)>::default();
+        // The saved state may end with the log's last entry. An idle cluster then gives this node no entry to announce.
+        watermarks.advance(state.read().applied.map_or(0, |at| at.index));
         let rates = Arc::new(Rates::new(self.local.clock.clone()));
         let machine = StateMachine {
             state: state.clone(),

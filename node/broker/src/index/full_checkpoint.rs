@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use wiber_folder::atomic_file::{error_with_path, sync_dir, temporary_path};
+use wiber_folder::atomic_file::{error_with_path, temporary_path};
 use wiber_protocol::{codec::Reader, put};
 use wiber_state::{
     SegmentMeta, Snapshot,
@@ -94,14 +94,14 @@ impl Index {
         let draft = temporary_path(&path);
         let written =
             (self.write_draft(&draft, [&body, &rest])).and_then(|()| self.adopt_draft(&draft, last_index));
-        remove(&*self.disk, &draft)?;
+        self.unlink_if_present(&draft)?;
         written.map_err(|e| error_with_path(&path, "cannot write", &e))
     }
 
     fn write_draft(&self, path: &Path, parts: [&[u8]; 2]) -> io::Result<()> {
         /// Flush in parts of this size. One large flush would delay the flushes of the log.
         const FLUSHED_BYTES: usize = 4 << 20;
-        remove(&*self.disk, path)?;
+        self.unlink_if_present(path)?;
         let file = self.disk.create(path)?;
         file.reserve(parts.iter().map(|part| part.len() as u64).sum())?;
         let mut position = 0;
@@ -125,8 +125,7 @@ impl Index {
         cost.covered = Some(last_index);
         cost.is_lost = false;
         cost.forget_up_to(last_index);
-        drop(cost);
-        sync_dir(&*self.disk, &self.dir)
+        Ok(())
     }
 
     /// Reads the full checkpoint. Returns `None` if there is none, or if it is damaged or of another log.

@@ -67,6 +67,8 @@ pub(crate) struct WantedRows {
     /// From the entry that created the topic to the last one that wrote to it.
     pub addresses: Range<u64>,
     pub offsets: Range<u64>,
+    /// The entry that is likely to hold the first record. Its locator is searched first.
+    pub likely_entry: u64,
     /// About the most rows that are taken from each locator.
     pub limit: usize,
 }
@@ -91,7 +93,9 @@ impl Index {
     pub(crate) fn find_rows(&self, set: &LocatorSet, wanted: &WantedRows) -> FoundRows {
         let mut rows = Vec::new();
         let newest_first = set.starting_at(wanted.addresses.start).iter().rev();
-        for locator in newest_first.chain(&set.damaged) {
+        let likely = set.starting_at(wanted.likely_entry).first();
+        let others = newest_first.filter(|other| likely.is_none_or(|likely| !Arc::ptr_eq(likely, other)));
+        for locator in likely.into_iter().chain(others).chain(&set.damaged) {
             if locator.entries().start >= wanted.addresses.end && !locator.coverage.has_copies {
                 continue;
             }

@@ -3,24 +3,20 @@
 use std::{io, sync::Arc};
 
 use wiber_state::{
-    RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Snapshot, SumPurpose, WindowLimits,
+    RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Snapshot, SumPurpose,
+    mutant::{self, Mutant},
 };
 use wiber_storage::DiskFile;
 
 use super::{Damage, Index, file::Header, full_checkpoint::FullCheckpoint, invalid_data_error, not_found};
 
-/// The saved state after some index segments.
+/// The saved state after some index segments, without the dedup window. That can take 40 MB, and is read last.
 pub(super) struct Sum {
     pub saved: SavedState,
-    /// The dedup window. It is complete only after [`Self::add_ids`].
-    pub ids: Vec<RememberedId>,
     /// The sealed segments since the snapshot, oldest first.
     pub segments: Vec<SegmentMeta>,
     /// The first entry of the next segment.
     pub next_index: u64,
-    /// The first entries of the segments that were added one by one.
-    added: Vec<u64>,
-    clock_ms: u64,
 }
 
 /// What to do about a segment's file that is missing or damaged.
@@ -38,45 +34,18 @@ impl Sum {
             ids,
             deltas,
         } = snapshot;
+        drop(ids);
         Ok(Self {
             next_index: checkpoint.applied.map_or(0, |at| at.index + 1),
-            clock_ms: checkpoint.clock_ms,
             saved: SavedState::new(checkpoint, deltas, purpose).map_err(invalid_data_error)?,
-            ids,
             segments: Vec::new(),
-            added: Vec::new(),
         })
     }
 
     pub(super) fn add(&mut self, meta: SegmentMeta, changes: SegmentChanges) -> io::Result<()> {
         self.saved.add(changes).map_err(invalid_data_error)?;
         self.next_index = meta.last.index + 1;
-        self.clock_ms = meta.clock_ms;
-        self.added.push(meta.first_index);
         self.segments.push(meta);
-        Ok(())
-    }
-
-    /// Completes the dedup window. `ids_of` reads the ids of an added segment.
-    pub(super) fn add_ids(
-        &mut self,
-        window: WindowLimits,
-        ids_of: impl Fn(u64) -> io::Result<Vec<RememberedId>>,
-    ) -> io::Result<()> {
-        let is_kept = |id: &RememberedId| !id.is_expired(window.age_ms, self.clock_ms);
-        let mut newest_first: Vec<RememberedId> = Vec::new();
-        let of_segments = self.added.iter().rev().map(|first| ids_of(*first));
-        for ids in of_segments.chain([Ok(std::mem::take(&mut self.ids))]) {
-            let ids = ids?;
-            let wanted = newest_first.len() + ids.len();
-            let room = window.ids - newest_first.len();
-            newest_first.extend(ids.into_iter().rev().take_while(is_kept).take(room));
-            if newest_first.len() < wanted {
-                break;
-            }
-        }
-        newest_first.reverse();
-        self.ids = newest_first;
         Ok(())
     }
 }
@@ -136,11 +105,49 @@ impl Index {
                 "no index segment ends right before entry {end}"
             )));
         }
-        sum.add_ids(self.limits.window, |first| match in_memory(first) {
-            Some(segment) => Ok(segment.ids.clone()),
-            None => self.read_with(on_damage, first, Header::ids),
-        })?;
         Ok(sum)
+    }
+
+    /// Returns the dedup window at the end of `segments`, which must be all segments since the snapshot. Rebuilds missing
+    /// and damaged segment files. The caller must hold the lock `writing`.
+    pub(super) fn ids_after(
+        &self,
+        segments: &[SegmentMeta],
+        unsaved: &[Arc<SealedSegment>],
+    ) -> io::Result<Vec<RememberedId>> {
+        let of_snapshot = || Ok(self.snapshot()?.unwrap_or_default().ids);
+        let Some(newest) = segments.last() else {
+            return of_snapshot();
+        };
+        let window = self.limits.window;
+        let covered = self.start_cost.lock().covered;
+        let of_segment = |meta: &SegmentMeta| match unsaved.iter().find(|segment| segment.meta == *meta) {
+            _ if mutant::is_broken(Mutant::IdsEndAtFullCheckpoint) && Some(meta.last.index) <= covered => {
+                Ok(Vec::new())
+            }
+            Some(segment) => Ok(segment.ids.clone()),
+            None => self.read_or_rebuild(meta.first_index, Header::ids),
+        };
+        let expired =
+            segments.partition_point(|meta| meta.clock_ms.saturating_add(window.age_ms) < newest.clock_ms);
+        let of_segments = segments[expired..].iter().rev().map(of_segment);
+        let is_kept = |id: &RememberedId| !id.is_expired(window.age_ms, newest.clock_ms);
+        let mut newest_first: Vec<RememberedId> = Vec::new();
+        for ids in of_segments.chain(std::iter::once_with(of_snapshot).take(usize::from(expired == 0))) {
+            let ids = ids?;
+            let wanted = newest_first.len() + ids.len();
+            let room = window.ids - newest_first.len();
+            if newest_first.capacity() < wanted && wanted > window.ids / 16 {
+                // Unused capacity takes no memory, whereas growing would copy the list.
+                newest_first.reserve_exact(room);
+            }
+            newest_first.extend(ids.into_iter().rev().take_while(is_kept).take(room));
+            if newest_first.len() < wanted || wanted == window.ids {
+                break;
+            }
+        }
+        newest_first.reverse();
+        Ok(newest_first)
     }
 
     fn read_with<T>(

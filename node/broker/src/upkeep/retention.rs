@@ -5,7 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use wiber_protocol::{config::Retention, upkeep::Upkeep};
+use wiber_protocol::{
+    config::Retention,
+    upkeep::{HISTORY_FORMAT, Upkeep},
+};
 use wiber_state::{RetentionStep, State};
 
 use crate::{
@@ -45,17 +48,18 @@ pub(crate) fn last_index_to_delete<'a>(
     cut
 }
 
-/// Returns up to which log entry one retention entry may delete, so that it changes few topics. That is at least one step.
-fn last_index_for_one_entry(state: &State) -> u64 {
-    const MAX_TOPICS: usize = 4_096;
-    let steps = &state.upkeep.ages.kept;
-    let Some(beyond) = state.topics.retention_index_beyond(MAX_TOPICS) else {
-        return u64::MAX;
-    };
-    let count = steps.partition_point(|step| step.last_index < beyond);
-    steps
-        .get(count.saturating_sub(1))
-        .map_or(u64::MAX, |step| step.last_index)
+/// Returns up to which log entry the next retention entry deletes, if everything up to `due` must go.
+///
+/// From log format 8 on, an entry deletes one step, so that it changes few topics. And it waits until the spans that were
+/// merged without retention are split (`spans.rs`), unless that is impossible for lack of locators.
+fn next_index_to_delete(state: &State, due: u64, can_split: bool) -> Option<u64> {
+    if state.log_format() < HISTORY_FORMAT {
+        return Some(due);
+    }
+    let is_splitting =
+        !state.upkeep.policy.has_retention() || can_split && state.topics.has_merged_retained_spans();
+    let step = state.upkeep.ages.kept.front().filter(|_| !is_splitting)?;
+    Some(step.last_index)
 }
 
 /// If the disk is full, deletes done jobs before their retention time is over.
@@ -99,11 +103,12 @@ pub(crate) async fn run_retention(replica: Arc<Replica>) {
             continue;
         }
         let clock_ms = replica.leader_clock.now_ms(term);
+        let can_split = replica.are_segments_located();
         let cut = {
             let state = replica.state.read();
             let steps = state.upkeep.ages.kept.iter();
             let due = last_index_to_delete(retention, steps, state.index.growing_bytes(), clock_ms);
-            due.map(|due| (due, due.min(last_index_for_one_entry(&state))))
+            due.and_then(|due| Some((due, next_index_to_delete(&state, due, can_split)?)))
         };
         if let Some((due, last_index)) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");

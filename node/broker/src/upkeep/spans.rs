@@ -145,6 +145,7 @@ fn plan_split(reader: &LiveReader, name: Arc<str>, clocks: Clocks) -> Option<Spa
         topic: TopicKey::new(&name, created_index),
         addresses: created_index..topic.last_log_index + 1,
         offsets: rule.span.first..rule.span.end(),
+        likely_entry: created_index,
         limit: usize::MAX,
     };
     drop(state);

@@ -39,6 +39,11 @@ impl State {
             .chunk_covering(self.topics.get(topic)?.chunk_address(offset)?)
     }
 
+    /// Estimates to which log entry the first stored record of `topic` at or after `offset` was written.
+    pub fn estimate_address(&self, topic: &str, offset: u64) -> Option<u64> {
+        self.topics.get(topic)?.estimate_address(offset, &self.index)
+    }
+
     /// Returns whether a record from the log is still stored or delayed.
     pub fn is_live(&self, copied: &Copied) -> bool {
         let Copied {

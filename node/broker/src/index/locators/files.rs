@@ -65,7 +65,7 @@ impl Index {
                 None => false,
             };
             if !is_used {
-                self.unlink_locator(&path)?;
+                self.unlink_if_present(&path)?;
             }
         }
         Ok(())
@@ -99,7 +99,7 @@ impl Index {
         let paths = unused.iter().filter_map(|locator| locator.path.as_ref());
         paths
             .filter(|path| !is_replaced || Some(*path) != new.path.as_ref())
-            .try_for_each(|path| self.unlink_locator(path))
+            .try_for_each(|path| self.unlink_if_present(path))
     }
 
     /// Deletes the locators whose entries all lie below `first_index`.
@@ -110,7 +110,7 @@ impl Index {
         let mut has_deleted = false;
         for name in names {
             if entries_in_name(&name).is_some_and(|(_, last)| last < first_index) {
-                self.unlink_locator(&self.dir.join(name))?;
+                self.unlink_if_present(&self.dir.join(name))?;
                 has_deleted = true;
             }
         }
@@ -159,17 +159,8 @@ impl Index {
         }))
     }
 
-    pub(super) fn unlink_locator(&self, path: &Path) -> io::Result<()> {
-        match self.disk.unlink(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error_with_path(path, "cannot delete", &error))
-            }
-            _ => Ok(()),
-        }
-    }
-
     pub(super) fn unlink_locator_or_warn(&self, path: &Path) {
-        if let Err(error) = self.unlink_locator(path) {
+        if let Err(error) = self.unlink_if_present(path) {
             tracing::warn!(target: "storage", "{error}");
         }
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_folder::atomic_file::{error_with_path, sync_dir};
+use wiber_folder::atomic_file::error_with_path;
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::DiskFile;
 
@@ -115,7 +115,7 @@ impl Merge {
             let index = merge.index.clone();
             let path = index.locator_draft_path(&merge.coverage);
             index.create_dir()?;
-            index.unlink_locator(&path)?;
+            index.unlink_if_present(&path)?;
             let file = index.disk.create(&path).map_err(|e| cannot_write(&path, &e))?;
             let draft = merge.draft.insert(Draft { index, path, file });
             let size_bytes = merge.inputs.iter().map(|input| input.size_bytes()).sum();
@@ -192,13 +192,13 @@ impl Merge {
 }
 
 impl Draft {
-    /// Writes the end of the file, and gives it the name `path` durably.
+    /// Writes the end of the file, and gives it the name `path`. If a power failure undoes that, the node rebuilds the
+    /// locator.
     fn complete(&self, rest: &Bytes, position: u64, path: &Path) -> io::Result<()> {
         self.file.write_at(rest, position)?;
         self.file.set_len(position + rest.len() as u64)?;
         self.file.sync_all()?;
-        self.index.disk.rename(&self.path, path)?;
-        sync_dir(&*self.index.disk, &self.index.dir)
+        self.index.disk.rename(&self.path, path)
     }
 }
 

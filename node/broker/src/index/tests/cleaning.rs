@@ -316,6 +316,7 @@ impl CleaningFixture {
                 topic: TopicKey::new(&record.topic, topic.created_index),
                 addresses: topic.created_index..topic.last_log_index + 1,
                 offsets: offset..offset + 1,
+                likely_entry: u64::MAX,
                 limit: 1,
             };
             let rows = reader.index.find_rows(&reader.index.locators.current(), &wanted);

@@ -11,7 +11,9 @@ fn remove(node: &Node, first: u64) -> Vec<u8> {
 
 /// Empties the cache, so that the next read needs the segment's file.
 fn clear_cache(node: &Node) {
-    node.index.cached.lock().clear();
+    for meta in node.state.index.segments() {
+        node.index.cached_tables.remove(meta.first_index);
+    }
 }
 
 #[test]

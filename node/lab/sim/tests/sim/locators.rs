@@ -290,7 +290,8 @@ fn a_list_loads_only_its_last_messages_and_only_once() {
                 .concat()
         };
         let read_bytes = || cluster.hosts[0].disk().counts().read_bytes;
-        for max_bytes in [MAX_READ_BYTES, 0] {
+        // Each of the ten lines takes one search in a locator. Their log entries total about 70 KB.
+        for max_bytes in [2 * MAX_READ_BYTES, 0] {
             let mut costs = Vec::new();
             for person in 0..TOPICS {
                 let before = read_bytes();

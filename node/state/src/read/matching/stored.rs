@@ -81,15 +81,10 @@ impl State {
         if from >= self.index.sealed_end() {
             return beyond;
         }
-        let segment_end = |index| {
-            self.index
-                .segment_at(index)
-                .map_or(u64::MAX, |meta| meta.last.index)
-        };
         let mut first = topic.log_start_offset;
         while first < beyond {
             let middle = first.midpoint(beyond);
-            if (topic.estimate_address(middle, segment_end)).is_some_and(|address| address < from) {
+            if (topic.estimate_address(middle, &self.index)).is_some_and(|address| address < from) {
                 first = middle + 1;
             } else {
                 beyond = middle;

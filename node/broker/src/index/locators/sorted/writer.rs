@@ -6,10 +6,12 @@ use wiber_state::mutant;
 
 use super::block::{BlockPlace, BlockWriter};
 
-/// A block ends when it has reached this size.
-fn block_bytes() -> usize {
-    if mutant::has_tiny_steps() { 128 } else { 4_000 }
+/// A leaf ends when it has reached this size. A block of fences ends at `FENCES_PER_LEAF` times that size, so that the head
+/// has about 1/5,000 of the file's size.
+fn leaf_bytes() -> usize {
+    if mutant::has_tiny_steps() { 64 } else { 1_024 }
 }
+const FENCES_PER_LEAF: usize = 4;
 
 #[derive(Default)]
 pub(in crate::index::locators) struct SortedWriter {
@@ -49,10 +51,10 @@ impl SortedWriter {
     /// Adds a row. Its key must not be below the previous one.
     pub(in crate::index::locators) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.leaf.add(key, value);
-        if self.leaf.bytes.len() >= block_bytes() {
+        if self.leaf.bytes.len() >= leaf_bytes() {
             self.output.end_block(&mut self.leaf, &mut self.fences);
         }
-        if self.fences.bytes.len() >= block_bytes() {
+        if self.fences.bytes.len() >= FENCES_PER_LEAF * leaf_bytes() {
             self.output.end_block(&mut self.fences, &mut self.sections);
         }
     }

@@ -37,13 +37,17 @@ impl Page {
         let locators = reader.index.locators.current();
         self.reads_spots()
             && locators.covers(log_index)
-            && self.add_spots(reader, &self.find_rows(reader, &locators))
+            && self.add_spots(reader, &self.find_rows(reader, &locators, log_index))
     }
 
     /// Adds the next records, whose place the state does not list. Blocks the thread.
     pub(super) fn add_unlisted(&mut self, reader: &LiveReader) -> io::Result<()> {
         let locators = reader.index.locators.current();
-        let rows = self.find_rows(reader, &locators);
+        let likely_entry = reader
+            .state
+            .read()
+            .estimate_address(&self.topic, self.unread.next_offset());
+        let rows = self.find_rows(reader, &locators, likely_entry.unwrap_or(u64::MAX));
         if self.reads_spots() && self.add_spots(reader, &rows) {
             return Ok(());
         }
@@ -66,7 +70,7 @@ impl Page {
         }
     }
 
-    fn find_rows(&self, reader: &LiveReader, locators: &LocatorSet) -> FoundRows {
+    fn find_rows(&self, reader: &LiveReader, locators: &LocatorSet, likely_entry: u64) -> FoundRows {
         let created_index = self.unread.created_index.unwrap_or(0);
         let last_index =
             (reader.state.read().topics.get(&self.topic)).map_or(0, |topic| topic.last_log_index);
@@ -75,6 +79,7 @@ impl Page {
             topic: TopicKey::new(&self.topic, created_index),
             addresses: created_index..last_index + 1,
             offsets: first..first.saturating_add(self.unread.max_entries() as u64),
+            likely_entry,
             limit: MAX_SEARCH_POSITIONS,
         };
         reader.index.find_rows(locators, &wanted)
