@@ -1,15 +1,27 @@
 //! What a record says about conversations, rooms and the people in them.
 
+mod offset_runs;
+
 use std::sync::Arc;
 
-use crate::{codec::Compact, grant::Grant, wire};
+pub use self::offset_runs::OffsetRuns;
+use crate::{
+    codec::{Compact, Fixed},
+    grant::Grant,
+    wire,
+};
 
 /// The log format in which participants are rows of the state.
 pub const PARTICIPANTS_FORMAT: u32 = 7;
+/// The log format from which old messages take no memory.
+pub const HISTORY_FORMAT: u32 = 8;
 /// A message with this header is never unread, and is never the last line of a conversation.
 pub const HEADER_QUIET: &str = "wiber-quiet";
 /// The notice that a message was deleted has that message's offset in this header. See [`deleted_offset`].
 pub const HEADER_DELETED: &str = "wiber-deleted";
+/// The notice of an erasure also has this header, with the number of messages that it deletes. [`HEADER_DELETED`] names
+/// only the newest of them, so a reader must load again what it has kept of the room.
+pub const HEADER_ERASED: &str = "wiber-erased";
 /// The id of a notice has this prefix, and then `NOTICE_ID_HEX_DIGITS` of a hash.
 pub const NOTICE_ID_PREFIX: &str = "deleted:";
 pub const NOTICE_ID_HEX_DIGITS: usize = 32;
@@ -58,6 +70,30 @@ pub enum ChatOp {
     /// The record is the job for the message just before [`Advance::to`].
     Announce(Advance),
     Change(ChatChange),
+    /// The record is the notice of an erasure in a room. It acts like [`Self::Delete`], and also deletes the messages at
+    /// the offsets `earlier`, and the room's previous notice of an erasure.
+    DeleteMany {
+        target: u64,
+        created: u64,
+        earlier: OffsetRuns,
+        /// A hash of the erased person's name, which must not stay in the log.
+        author: u64,
+    },
+}
+
+impl ChatOp {
+    /// Returns the oldest log format that can store the operation.
+    pub fn log_format(&self) -> u32 {
+        match self {
+            Self::DeleteMany { .. } => HISTORY_FORMAT,
+            _ => PARTICIPANTS_FORMAT,
+        }
+    }
+
+    /// Returns whether the record deletes messages, and tells readers so.
+    pub fn is_notice(&self) -> bool {
+        matches!(self, Self::Delete { .. } | Self::DeleteMany { .. })
+    }
 }
 
 /// A change that gets no offset.
@@ -161,6 +197,7 @@ wire! { Compact:
         3 => Delete { target, created },
         4 => Announce(advance),
         5 => Change(change),
+        6 => DeleteMany { target, created, earlier, author as Fixed },
     }
     enum ChatChange {
         0 => Join { person, grant },

@@ -24,6 +24,7 @@ use std::{ffi::OsString, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use crate::chat_op::HISTORY_FORMAT;
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire},
     entry::{Entry, EntryKind},
@@ -49,9 +50,6 @@ const TAG_SPLIT: u8 = 22;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
-
-/// The log format from which old messages take no memory.
-pub const HISTORY_FORMAT: u32 = 8;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = 8;

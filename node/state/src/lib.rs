@@ -268,6 +268,7 @@ impl State {
                     self.consumers
                         .convert_legacy_groups(&groups, self.now().into_env(&self.topics));
                 }
+                self.begin_closing_rooms(*number);
                 self.format.raise(*number, *limits);
                 self.topics.notes_causes = self.format.at_least(4);
                 self.topics.creates_compact = self.format.at_least(HISTORY_FORMAT);
@@ -357,7 +358,7 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        self.rooms.check(&self.topics)?;
+        self.check_rooms()?;
         self.app_queues.check(&self.topics)?;
         // Check that no record copied by log cleaning lies in the deleted part of the log, which ends at `cut`.
         //

@@ -284,6 +284,18 @@ mutants! {
     DeletionNotSaved,
     /// The search for a late repeat overlooks the notices of deletions.
     RepeatRevivesDeleted,
+    /// The name of a deleted room is open to tokens again.
+    DeletedRoomOpens,
+    /// The closed name of a deleted room is not saved with the index.
+    ClosedNameNotSaved,
+    /// The notice of an erasure deletes only the newest of its messages.
+    ErasureSparesEarlier,
+    /// A device that was away during an erasure recovers as if it had missed only the stored records.
+    RecoveryIgnoresErasure,
+    /// A gateway delivers the notice of an erasure like any other, so the device keeps the other erased messages.
+    SubscriberIgnoresErasure,
+    /// A late repeat of an erased message is stored, because the search finds neither the message nor a notice of it.
+    RepeatRevivesErased,
     /// The job for a message is stored wherever its queue's position is.
     AnnouncedTwice,
     /// The job for a message moves its queue's position to the topic's end.

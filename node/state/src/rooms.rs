@@ -3,31 +3,32 @@
 //! A message in a room changes at most the room and its sender's row. So nothing here is sorted by activity: a person's
 //! list is put in order when somebody asks for it.
 
+mod closed;
+mod erasures;
 mod pairs;
+mod saved;
 
 use std::{ops::Range, sync::Arc};
 
 use wiber_protocol::{
-    codec::Compact,
     conversation::people_of,
     rooms::{Access, Grant, Participation},
-    wire,
 };
 
-use self::pairs::{Pair, Pairs};
+pub(crate) use self::saved::{RoomChanges, SavedRooms};
+use self::{closed::ClosedNames, erasures::Erasures, pairs::Pairs};
 use crate::{
     Invariant, Topics,
     invariant::CheckResult,
-    journal::{Changes, Journaled},
+    journal::Journaled,
     mutant::{self, Mutant},
     participant::{Participant, Quiet, Ranges, Sent},
 };
 
-/// Generous sizes of a saved row without its names, and of one range of offsets.
-const ROW_BYTES: usize = 40;
+/// A generous size of one saved range of offsets.
 const RANGE_BYTES: usize = 12;
 
-/// A room. It outlives its topic, so that the name stays closed to tokens.
+/// A room. Before log format 8 it outlives its topic, so that the name stays closed to tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
     pub participants: u64,
@@ -75,112 +76,15 @@ pub struct Rooms {
     pub(crate) former: Pairs<Sent>,
     /// By the blocked person and the blocker. The value is the log entry that added the block.
     pub(crate) blocks: Pairs<u64>,
-    /// The size of the rooms' names and of all ranges of offsets.
+    /// The names of deleted rooms, from log format 8 on. A name stays here when its room is founded again.
+    closed: ClosedNames,
+    /// By room, from log format 8 on.
+    erasures: Journaled<Arc<str>, Erasures>,
+    /// The size of the rooms' names, of all ranges of offsets, and of the erasures.
     varying_bytes: usize,
 }
 
-/// The saved form of [`Rooms`].
-#[derive(Default)]
-pub(crate) struct SavedRooms {
-    by_name: Journaled<Arc<str>, Room>,
-    rows: Journaled<Pair, RoomRow>,
-    former: Journaled<Pair, Sent>,
-    blocks: Journaled<Pair, u64>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RoomChanges {
-    by_name: Changes<Arc<str>, Room>,
-    rows: Changes<Pair, RoomRow>,
-    former: Changes<Pair, Sent>,
-    blocks: Changes<Pair, u64>,
-}
-
-wire! { Compact:
-    struct Room { participants, access_index, untracked_end, wiped_end, quiet }
-    struct RoomRow { grant, joined_after, joined_index, participant }
-    struct RoomChanges { by_name, rows, former, blocks }
-}
-
-impl RoomChanges {
-    /// Returns the approximate memory use in bytes.
-    pub(crate) fn size_bytes(&self) -> usize {
-        size_of_val(&*self.by_name)
-            + size_of_val(&*self.rows)
-            + size_of_val(&*self.former)
-            + size_of_val(&*self.blocks)
-    }
-}
-
-impl SavedRooms {
-    pub(crate) fn add(&mut self, changes: RoomChanges) {
-        self.by_name.replay(changes.by_name);
-        self.rows.replay(changes.rows);
-        self.former.replay(changes.former);
-        self.blocks.replay(changes.blocks);
-    }
-
-    pub(crate) fn all_as_changes(&self) -> RoomChanges {
-        RoomChanges {
-            by_name: self.by_name.all_as_changes(),
-            rows: self.rows.all_as_changes(),
-            former: self.former.all_as_changes(),
-            blocks: self.blocks.all_as_changes(),
-        }
-    }
-}
-
 impl Rooms {
-    pub(crate) fn new(saved: SavedRooms) -> Self {
-        let of_rooms =
-            (saved.by_name.iter()).map(|(name, room)| name.len() + RANGE_BYTES * room.quiet.offsets.len());
-        let of_rows = saved
-            .rows
-            .values()
-            .map(|row| RANGE_BYTES * row.participant.range_count());
-        Self {
-            varying_bytes: of_rooms.chain(of_rows).sum(),
-            by_name: saved.by_name,
-            rows: Pairs::new(saved.rows),
-            former: Pairs::new(saved.former),
-            blocks: Pairs::new(saved.blocks),
-        }
-    }
-
-    pub(crate) fn saved(&self) -> SavedRooms {
-        SavedRooms {
-            by_name: self.by_name.clone(),
-            rows: self.rows.saved.clone(),
-            former: self.former.saved.clone(),
-            blocks: self.blocks.saved.clone(),
-        }
-    }
-
-    pub(crate) fn take_changes(&mut self) -> RoomChanges {
-        let mut changes = RoomChanges {
-            by_name: self.by_name.take_changes(),
-            rows: self.rows.saved.take_changes(),
-            former: self.former.saved.take_changes(),
-            blocks: self.blocks.saved.take_changes(),
-        };
-        if mutant::is_broken(Mutant::LeavingNotSaved) {
-            changes.rows.retain(|(_, row)| row.is_some());
-        }
-        changes
-    }
-
-    pub(crate) fn changed_count(&self) -> usize {
-        self.by_name.changed_count()
-            + self.rows.saved.changed_count()
-            + self.former.saved.changed_count()
-            + self.blocks.saved.changed_count()
-    }
-
-    pub(crate) fn encoded_bytes(&self) -> u64 {
-        let names = self.rows.name_bytes + self.former.name_bytes + self.blocks.name_bytes;
-        (names + self.varying_bytes) as u64 + self.row_count() * ROW_BYTES as u64
-    }
-
     /// Returns the number of rooms, participants, former participants and blocks. They share one limit.
     pub fn row_count(&self) -> u64 {
         (self.by_name.len() + self.rows.saved.len() + self.former.saved.len() + self.blocks.saved.len())
@@ -195,10 +99,22 @@ impl Rooms {
         self.blocks.saved.len() as u64
     }
 
-    pub fn is_room(&self, name: &str) -> bool {
-        self.by_name.contains_key(name)
+    /// Returns whether no topic has ever been a room, and nobody blocks anybody.
+    pub fn is_empty(&self) -> bool {
+        self.row_count() == 0 && self.closed.len() == 0
     }
 
+    /// Returns whether `name` is a room, or has ever been one.
+    pub fn is_room(&self, name: &str) -> bool {
+        self.by_name.contains_key(name) || self.closed.contains(name)
+    }
+
+    /// Returns whether `name` is that of a deleted room, of which nothing else is left.
+    pub(crate) fn is_only_closed(&self, name: &str) -> bool {
+        self.closed.contains(name) && !self.by_name.contains_key(name)
+    }
+
+    /// Returns a room, unless only its closed name is left.
     pub(crate) fn get(&self, name: &str) -> Option<&Room> {
         self.by_name.get(name)
     }
@@ -212,12 +128,8 @@ impl Rooms {
 
     /// Returns the number of a room's participants, or `None` for another topic.
     pub fn size_of(&self, room: &str) -> Option<u64> {
-        Some(self.get(room)?.participants)
-    }
-
-    /// Returns [`wiber_protocol::line::RecordDetails::access_index`] for the records of a room.
-    pub fn access_index(&self, room: &str) -> Option<u64> {
-        Some(self.get(room)?.access_index)
+        let size = self.get(room).map(|room| room.participants);
+        size.or_else(|| self.closed.contains(room).then_some(0))
     }
 
     pub fn participation(&self, room: &str, person: &str) -> Option<Participation> {
@@ -295,7 +207,7 @@ impl Rooms {
 
     /// Changes a room, which is created if it is missing.
     pub(crate) fn edit(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Room)) {
-        if !self.is_room(name) {
+        if !self.by_name.contains_key(name) {
             self.varying_bytes += name.len();
             self.by_name.insert(name.clone(), Room::default());
         }
@@ -304,6 +216,20 @@ impl Rooms {
             change(room);
             self.varying_bytes += RANGE_BYTES * room.quiet.offsets.len();
         });
+    }
+
+    /// Reduces a room without participants and former participants to its closed name.
+    pub(crate) fn close(&mut self, name: &Arc<str>) {
+        let Some(room) = self.by_name.remove(name) else {
+            return;
+        };
+        self.varying_bytes -= name.len() + RANGE_BYTES * room.quiet.offsets.len();
+        if let Some(erasures) = self.erasures.remove(name) {
+            self.varying_bytes -= erasures.encoded_bytes(name);
+        }
+        if !mutant::is_broken(Mutant::DeletedRoomOpens) {
+            self.closed.insert(name);
+        }
     }
 
     /// Changes a participant's row. Returns `None` for anybody else.
@@ -424,7 +350,7 @@ impl Rooms {
             Invariant::Rooms.require(holds, &[name])?;
         }
         for ((room, person), row) in self.rows.saved.iter() {
-            let holds = self.is_room(room)
+            let holds = self.by_name.contains_key(room)
                 && self.former.get(room, person).is_none()
                 && row.joined_after <= row.participant.read
                 && end(room).is_some_and(|end| row.participant.is_consistent(end));
@@ -432,10 +358,16 @@ impl Rooms {
         }
         for ((room, person), sent) in self.former.saved.iter() {
             Invariant::Rooms.require(
-                self.is_room(room) && end(room) >= Some(sent.last),
+                self.by_name.contains_key(room) && end(room) >= Some(sent.last),
                 &[room, person],
             )?;
         }
+        for (room, erasures) in self.erasures.iter() {
+            let holds =
+                self.by_name.contains_key(room) && end(room).is_some_and(|end| erasures.is_consistent(end));
+            Invariant::Rooms.require(holds, &[room])?;
+        }
+        Invariant::Rooms.require(self.closed.is_consistent(), &[])?;
         Invariant::Rooms.require(*self == Self::new(self.saved()), &[])
     }
 }

@@ -96,6 +96,9 @@ pub(super) enum SweepTask {
     Deletion,
     /// Cancels the running and delayed jobs of a purged queue.
     Cancellation(EarlierJobs),
+    /// After the switch to log format 8, reduces the rooms that were deleted before to their closed names. The field is
+    /// the last room that was visited.
+    DeletedRooms(Arc<str>),
 }
 
 /// The jobs from before a purge that may still be open: a range of offsets, and a range of the delayed jobs' numbers.

@@ -10,6 +10,7 @@ mod change;
 mod ends;
 mod expiry;
 mod form;
+mod gaps;
 mod lookup;
 mod participants;
 mod priorities;

@@ -9,6 +9,8 @@ use wiber_protocol::rooms::{Access, Right, RoomChange};
 #[cfg(feature = "mutants")]
 use wiber_state::mutant::{self, Mutant};
 
+use crate::event::is_erasure_notice;
+
 /// A change of one person's access to one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessChange {
@@ -56,6 +58,9 @@ pub enum Verdict {
     Deliver,
     /// The record is from before the person joined.
     Skip,
+    /// The record is the notice of an erasure, which does not name all its messages. The client must subscribe again
+    /// without it, and then cannot recover.
+    Reload,
     /// Ask again when the news have reached this log index.
     Wait(u64),
     End(LostAccess),
@@ -151,6 +156,9 @@ impl SubscriptionAccess {
         } else {
             needed
         };
+        let is_erasure = is_erasure_notice(record);
+        #[cfg(feature = "mutants")]
+        let is_erasure = is_erasure && !mutant::is_broken(Mutant::SubscriberIgnoresErasure);
         match *self.0.lock() {
             State::Opening(_) => Verdict::End(LostAccess::Unknown),
             State::Ended(cause) => Verdict::End(cause),
@@ -158,6 +166,11 @@ impl SubscriptionAccess {
                 Verdict::Wait(needed)
             }
             State::Open { access, .. } if record.offset <= access.floor() => Verdict::Skip,
+            // The node has judged the erasures up to its answer.
+            State::Open {
+                opened_index,
+                access: Access::Participant { .. },
+            } if is_erasure && record.log_index > opened_index => Verdict::Reload,
             State::Open { .. } => Verdict::Deliver,
         }
     }

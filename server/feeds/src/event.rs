@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use wiber_client::{RecordDetails, SubscriptionEvent, witness::NOT_CURRENT};
+use wiber_protocol::chat_op::{HEADER_DELETED, HEADER_ERASED};
 
 /// The approximate memory of a record without its content.
 const RECORD_OVERHEAD_BYTES: usize = 768;
@@ -64,6 +65,11 @@ impl From<SubscriptionEvent> for Event {
             is_stale: false,
         }))
     }
+}
+
+/// Returns whether a record is a notice that has deleted more messages than the one that it names.
+pub(crate) fn is_erasure_notice(record: &RecordDetails) -> bool {
+    record.headers.contains_key(HEADER_ERASED) && record.headers.contains_key(HEADER_DELETED)
 }
 
 /// A form in which clients get records.

@@ -21,7 +21,7 @@ use parking_lot::{Mutex, MutexGuard};
 use wiber_client::{Restart, tails::TopicEnd};
 use wiber_protocol::{chat_op::HEADER_DELETED, line::OriginLine};
 
-use super::event::Record;
+use super::event::{Record, is_erasure_notice};
 
 /// The search for a deleted message passes this many records. If it has not ended by then, all older ones are dropped.
 const MAX_SEARCH_STEPS: usize = 1_024;
@@ -108,6 +108,8 @@ struct State {
     deletions: u32,
     /// The position after the newest notice of a deleted message.
     after_notice: u64,
+    /// The position after the newest notice of an erasure, which can have deleted any earlier record.
+    after_erasure: u64,
     /// The positions of the newest notices, each with the offset of its deleted message.
     deleted: VecDeque<(u64, u64)>,
     /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
@@ -184,6 +186,7 @@ impl Feed {
             ending: None,
             deletions: 0,
             after_notice: 0,
+            after_erasure: 0,
             deleted: VecDeque::new(),
             sleepers: BTreeMap::new(),
             last_seat: 0,
@@ -203,8 +206,14 @@ impl Feed {
             .and_then(|offset| offset.parse::<u64>().ok())
         {
             state.note_deletion(position, offset);
+            let last_deleted = if is_erasure_notice(&record) {
+                state.after_erasure = position + 1;
+                state.records.back().map(|(newest, _)| *newest)
+            } else {
+                state.position_to_drop(&record.topic, offset)
+            };
             // The deleted message leaves the memory at once. A reader that has not got so far reads on from the log.
-            if let Some(deleted) = state.position_to_drop(&record.topic, offset) {
+            if let Some(deleted) = last_deleted {
                 state.drop_through(deleted);
                 state.take_sleepers(.., &mut wakers);
             }
@@ -354,7 +363,11 @@ impl FeedCursor {
 
     /// Returns whether the record at `offset` may have been deleted since [`Self::required_end`] returned `known_end`.
     pub(crate) fn may_be_deleted(&self, offset: u64, known_end: u64) -> bool {
-        let deleted = &self.feed.0.lock().deleted;
+        let state = self.feed.0.lock();
+        if known_end < state.after_erasure {
+            return true;
+        }
+        let deleted = &state.deleted;
         let later = deleted.range(deleted.partition_point(|(notice, _)| *notice < known_end)..);
         later.len() == REMEMBERED_DELETIONS || later.into_iter().any(|(_, target)| *target == offset)
     }

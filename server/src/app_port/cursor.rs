@@ -31,7 +31,8 @@ const PAUSE_STEP: Duration = Duration::from_millis(5);
 
 /// Why a cursor stops.
 pub(super) enum Stop {
-    /// Records were deleted before the client got them, the topic or the cluster was replaced, or the cluster was rewound.
+    /// Records were deleted before the client got them, a person's messages were erased, the topic or the cluster was
+    /// replaced, or the cluster was rewound.
     LostPosition,
     /// The gateway cannot show that it has the topic's newest records.
     Stale,
@@ -92,6 +93,7 @@ impl Cursor {
             match access.judge(&record, || *self.following.news_index.borrow()) {
                 Verdict::Deliver => break record,
                 Verdict::Skip => {}
+                Verdict::Reload => return Poll::Ready(Err(Stop::LostPosition)),
                 Verdict::End(_) => return Poll::Ready(Err(Stop::Access)),
                 Verdict::Wait(needed) => {
                     let mut news_index = self.following.news_index.clone();

@@ -60,7 +60,7 @@ impl Session {
 
     /// Returns [`wiber_protocol::line::RecordDetails::access_index`] for the records of a room that have been read so far.
     pub(super) fn access_index(&self, topic: &str) -> Option<u64> {
-        self.broker.replica.get()?.state.read().rooms.access_index(topic)
+        self.broker.replica.get()?.state.read().access_index(topic)
     }
 
     /// Hides a group's key filter, `keys`, unless the user is allowed to read the topic. The filter could reveal the

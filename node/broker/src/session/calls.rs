@@ -2,6 +2,7 @@
 
 mod announcing;
 mod deleting;
+mod erasing;
 mod extent;
 mod reading;
 mod rooms;

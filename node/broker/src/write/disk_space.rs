@@ -54,7 +54,9 @@ pub(crate) enum WritePurpose {
     Storing,
     /// Queue operations that bring no job closer to its end, such as a nack or a retry.
     Retrying,
-    /// The writes that are needed to deliver the jobs of a queue and to end them.
+    /// Deleting the messages of conversations and rooms. This must leave space for removing and blocking their authors.
+    Erasing,
+    /// The writes that are needed to deliver the jobs of a queue and to end them, and to remove or restrict a user.
     Consuming,
     Expiry,
     Copies,
@@ -70,6 +72,7 @@ impl WritePurpose {
         match self {
             Self::LargeResult | Self::Storing => 16,
             Self::Retrying => 12,
+            Self::Erasing => 10,
             Self::Consuming if mutant::is_broken(Mutant::NoRoomToConsume) => 16,
             Self::Consuming => 8,
             Self::Expiry => 6,
@@ -151,10 +154,13 @@ impl DiskSpace {
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             WritePurpose::LargeResult => step_bytes + extra_bytes,
-            // If a step of log cleaning no longer fits anyway, keep no space for it. Finishing jobs is then the only
-            // way to make progress.
-            WritePurpose::Consuming if lacks_step => 0,
-            WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
+            // If a step of log cleaning no longer fits anyway, keep no space for it. Finishing jobs or deleting messages
+            // is then the only way to make progress.
+            WritePurpose::Erasing | WritePurpose::Consuming if lacks_step => 0,
+            WritePurpose::Storing
+            | WritePurpose::Retrying
+            | WritePurpose::Erasing
+            | WritePurpose::Consuming => step_bytes,
             WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => {
                 extra_bytes
             }

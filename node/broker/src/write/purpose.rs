@@ -21,7 +21,9 @@ use wiber_protocol::{
 use wiber_state::{Command, State};
 
 use super::{
-    disk_space::WritePurpose::{self, Consuming, Expiry, LargeResult, Retrying, Storing, TopicChange},
+    disk_space::WritePurpose::{
+        self, Consuming, Erasing, Expiry, LargeResult, Retrying, Storing, TopicChange,
+    },
     results,
 };
 
@@ -50,13 +52,14 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
         Command::Publish | Command::Topic(TopicAction::Create { .. }) if topic == REMOVALS_TOPIC => {
             Some(Consuming)
         }
-        Command::Publish if let Some(ChatOp::Delete { .. }) = record.extras().chat_op.as_deref() => {
-            Some(Consuming)
+        Command::Publish if record.extras().chat_op.as_deref().is_some_and(ChatOp::is_notice) => {
+            Some(Erasing)
         }
         Command::Chat(change) => match change {
             ChatChange::Join { person, .. } => state.rooms.participation(topic, person).map(|_| Consuming),
             ChatChange::Block { holds, .. } => holds.then_some(Consuming),
-            ChatChange::Leave { .. } | ChatChange::Erase { .. } | ChatChange::Wiped { .. } => Some(Consuming),
+            ChatChange::Leave { .. } | ChatChange::Erase { .. } => Some(Consuming),
+            ChatChange::Wiped { .. } => Some(Erasing),
             ChatChange::BeginAnnouncing | ChatChange::Pass(_) => None,
         },
         Command::Publish if let Command::Step(op) = Command::classify(first) => in_queue(&op.queue, Storing),

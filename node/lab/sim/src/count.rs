@@ -293,6 +293,8 @@ counts! {
     RoomsDeleted "rooms: message deleted",
     RoomsDeletedRepeat "rooms: late repeat of a deleted message stores nothing",
     RoomsErased "rooms: person erased",
+    RoomsErasedAtOnce "rooms: one notice deletes several messages",
+    RoomsReloaded "rooms: device subscribes again after an erasure",
     RoomsEmptiedInSteps "rooms: room deleted in several entries",
     RoomsHistory "rooms: history follows from the log",
     RoomsListed "rooms: list follows from the log",

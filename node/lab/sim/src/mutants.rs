@@ -211,11 +211,17 @@ fn exposing_room_faults(mutant: Mutant) -> Option<&'static [Fault]> {
         | Mutant::DeliveryOvertakesRemoval
         | Mutant::DeletionOnlyAnnounced
         | Mutant::RepeatRevivesDeleted
+        | Mutant::DeletedRoomOpens
+        | Mutant::ErasureSparesEarlier
+        | Mutant::RecoveryIgnoresErasure
+        | Mutant::SubscriberIgnoresErasure
+        | Mutant::RepeatRevivesErased
         | Mutant::AnnouncedTwice
         | Mutant::Breaks(Invariant::Rooms) => &[Fault::Reset],
-        Mutant::LeavingNotSaved | Mutant::DeletionNotSaved | Mutant::AnnouncementSkipsMessages => {
-            &[Fault::Crash]
-        }
+        Mutant::LeavingNotSaved
+        | Mutant::DeletionNotSaved
+        | Mutant::ClosedNameNotSaved
+        | Mutant::AnnouncementSkipsMessages => &[Fault::Crash],
         _ => return None,
     })
 }

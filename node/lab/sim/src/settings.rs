@@ -5,6 +5,7 @@ mod fault;
 use std::time::Duration;
 
 use wiber_protocol::{
+    chat_op::PARTICIPANTS_FORMAT,
     config::{LimitsEntry, Retention},
     conversation::MARKERS_FORMAT,
     job::JOBS_FORMAT,
@@ -200,12 +201,18 @@ impl Settings {
         settings
     }
 
-    /// Returns the settings of a simulation with `--rooms`.
+    /// Returns the settings of a simulation with `--rooms`. Of five seeds, three begin in the newest log format, one
+    /// switches to it from format 7, and one stays in format 7.
     pub(crate) fn with_rooms(seed: u64) -> Self {
+        let dice = Dice::new(seed, "room settings", 0);
         Self {
             has_rooms: true,
-            first_log_format: NEWEST_LOG_FORMAT,
-            switches_after: None,
+            first_log_format: if seed % 5 < 3 {
+                NEWEST_LOG_FORMAT
+            } else {
+                PARTICIPANTS_FORMAT
+            },
+            switches_after: (seed % 5 == 3).then(|| dice.duration_between(500, 7_000)),
             ..Self::with_chat(seed)
         }
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    chat_op::{ChatOp, PARTICIPANTS_FORMAT},
+    chat_op::ChatOp,
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::WorkerInfo,
     job_op::{JobOp, Terms},
@@ -198,7 +198,10 @@ impl Extras {
 
     /// Returns the approximate size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        if self.is_change() || matches!(self.job_op.as_deref(), Some(JobOp::Step(_) | JobOp::Signal(_))) {
+        if self.is_change()
+            || matches!(self.job_op.as_deref(), Some(JobOp::Step(_) | JobOp::Signal(_)))
+            || matches!(self.chat_op.as_deref(), Some(ChatOp::DeleteMany { .. }))
+        {
             return self.encode().len();
         }
         let of_stream = self
@@ -233,7 +236,7 @@ impl Extras {
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_deref().map_or(0, JobOp::log_format))
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
-            .max(self.chat_op.as_ref().map_or(0, |_| PARTICIPANTS_FORMAT))
+            .max(self.chat_op.as_deref().map_or(0, ChatOp::log_format))
     }
 
     /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the

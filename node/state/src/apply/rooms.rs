@@ -1,5 +1,6 @@
-//! Applies changes of rooms and blocks, deletes single messages, and moves the positions of the queues that announce
-//! messages.
+//! Applies changes of rooms and blocks, and moves the positions of the queues that announce messages.
+
+mod deleting;
 
 use std::sync::Arc;
 
@@ -13,17 +14,10 @@ use wiber_protocol::{
     stream_op::StreamOp,
 };
 
-use crate::{
-    Command, State, Topic, format_refusal,
-    mutant::{self, Mutant},
-    rooms::Room,
-    topic::WorkBudget,
-};
+use crate::{Command, State, Topic, format_refusal, mutant};
 
 /// Rooms, participants and blocks may have 1/n of the records that the cluster tracks. This is n.
 const SHARE_OF_TRACKED: u64 = 4;
-/// The work of removing one row, which is in several maps.
-const ROW_COST: u64 = 4 * WorkBudget::REMOVAL_COST;
 
 type Changed = Result<bool, PublishOutcome>;
 
@@ -34,7 +28,7 @@ fn require(holds: bool, refusal: ChatRefusal) -> Result<(), PublishOutcome> {
 }
 
 impl State {
-    /// Returns the most that [`crate::Rooms::row_count`] can reach.
+    /// Returns the [`crate::Rooms::row_count`] at which further rooms, participants and blocks are refused.
     pub fn max_room_rows(&self) -> u64 {
         self.cluster_limits().tracked_records.div_ceil(SHARE_OF_TRACKED)
     }
@@ -87,7 +81,7 @@ impl State {
                 let is_same = self
                     .topics
                     .existing(name)
-                    .is_some_and(|topic| topic.created_index == *created && self.rooms.is_room(name));
+                    .is_some_and(|topic| topic.created_index == *created && self.rooms.get(name).is_some());
                 if is_same {
                     self.rooms.forget_messages(name, person, *below);
                     let last = below.saturating_sub(1).min(self.topics.high_watermark(name));
@@ -115,7 +109,7 @@ impl State {
         if self.sweeps.is_deleting(name) || self.restores.is_restoring(name) {
             return Err(PublishOutcome::TopicBusy);
         }
-        let (now, is_new) = (self.now(), !self.rooms.is_room(name));
+        let (now, is_new) = (self.now(), self.rooms.get(name).is_none());
         let earlier = self.rooms.rows.get(name, person).map(|row| row.grant);
         if earlier == Some(grant) {
             return Ok(false);
@@ -154,7 +148,7 @@ impl State {
             !self.is_queue(name) && self.streams.get(name).is_none(),
             ChatRefusal::CannotBeRoom,
         )?;
-        let size = self.rooms.size_of(name);
+        let size = self.rooms.get(name).map(|room| room.participants);
         require(size < Some(MAX_PARTICIPANTS), ChatRefusal::TooManyParticipants)?;
         require(
             self.rooms.rows.count_with_second(person) < MAX_ROOMS_OF_PERSON,
@@ -248,34 +242,11 @@ impl State {
         Ok(true)
     }
 
-    /// Refuses the notice of a deletion if there is nothing to delete. No limit applies, so a full topic can be moderated.
-    pub(super) fn deletion_refusal(&self, name: &str, target: u64, created: u64) -> Option<PublishOutcome> {
-        match self
-            .topics
-            .existing(name)
-            .filter(|topic| topic.created_index == created)
-        {
-            Some(topic) if topic.next_stored(target) == Some(target) => self
-                .topics
-                .deletable(name)
-                .is_none()
-                .then_some(PublishOutcome::DeleteDenied),
-            _ => Some(PublishOutcome::Chat(ChatOutcome::Changed(false))),
-        }
-    }
-
     /// Does what must precede the storing of a message.
     pub(super) fn before_chat_message(&mut self, record: &Record) {
         let name = &record.topic;
-        if let Some(&ChatOp::Delete { target, .. }) = record.extras().chat_op.as_deref()
-            && Command::classify(record) == Command::Publish
-            && !mutant::is_broken(Mutant::DeletionOnlyAnnounced)
-        {
-            self.consumers.update_deletion_counts(name, &self.topics);
-            self.topics
-                .edit_as_cancellation(name, |topic| topic.cut_out(target));
-            self.consumers.update_deletion_counts(name, &self.topics);
-        }
+        self.reopen_room(name);
+        self.delete_for_notice(record);
         let Some(room) = self.rooms.get(name) else { return };
         let is_quiet = record.header(HEADER_QUIET).is_some();
         let changes_quiet = is_quiet || room.quiet.listed_index.is_some();
@@ -298,10 +269,10 @@ impl State {
         {
             self.app_queues.advance(name, advance, &self.topics);
         }
-        let is_room = self.rooms.is_room(name);
+        let is_room = self.rooms.get(name).is_some();
         if self.app_queues.count() > 0
             && (is_room || people_of(name).is_some())
-            && !matches!(op, Some(ChatOp::Delete { .. } | ChatOp::Announce(_)))
+            && !op.is_some_and(|op| op.is_notice() || matches!(op, ChatOp::Announce(_)))
         {
             self.app_queues.add_message(name, offset);
         }
@@ -322,36 +293,5 @@ impl State {
             self.note_room_change(name, RoomChange::Message { sender, is_quiet });
         }
         self.move_senders_marker(record, offset);
-    }
-
-    /// Removes the rows of a room whose topic is being deleted. Returns false if `work` has run out first.
-    pub(super) fn empty_room(&mut self, name: &Arc<str>, work: &mut WorkBudget) -> bool {
-        if !self.rooms.is_room(name) {
-            return true;
-        }
-        loop {
-            let current = self
-                .rooms
-                .rows
-                .with_first(name, None)
-                .next()
-                .map(|(person, _)| person);
-            let former = || Some(self.rooms.former.with_first(name, None).next()?.0);
-            let Some(person) = current.or_else(former).cloned() else {
-                break;
-            };
-            if !work.try_spend(ROW_COST) {
-                return false;
-            }
-            self.leave_room(name, &person);
-            self.rooms.forget_messages(name, &person, u64::MAX);
-        }
-        self.rooms.edit(name, |room| {
-            *room = Room {
-                access_index: room.access_index,
-                ..Room::default()
-            }
-        });
-        true
     }
 }

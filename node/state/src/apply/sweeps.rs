@@ -117,6 +117,7 @@ impl State {
             | SweepTask::Ended(..)
             | SweepTask::Unwanted(..)
             | SweepTask::Cancellation(_)
+            | SweepTask::DeletedRooms(_)
             | SweepTask::Schedules => Some(0),
             SweepTask::Deletion => Some(self.record_count(name)),
         }
@@ -185,6 +186,7 @@ impl State {
                     .remove_some(name, Some(self.topics.log_start_offset(name)), work)
             }
             SweepTask::Cancellation(jobs) => self.cancel_earlier_jobs(name, jobs, work),
+            SweepTask::DeletedRooms(after) => self.close_deleted_rooms(after, work),
             SweepTask::Deletion => {
                 let is_complete = self.delayed.remove_some(name, work)
                     && self.schedules.remove_some(name, work)

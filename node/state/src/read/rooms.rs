@@ -25,6 +25,15 @@ impl State {
         ))
     }
 
+    /// Returns [`wiber_protocol::line::RecordDetails::access_index`] for the records of a room.
+    pub fn access_index(&self, name: &str) -> Option<u64> {
+        match self.rooms.get(name) {
+            Some(room) => Some(room.access_index),
+            // The records may have been read just before the room was deleted.
+            None => self.rooms.is_only_closed(name).then(|| self.next_index() - 1),
+        }
+    }
+
     /// Returns the people whose lists `events` may have changed. Rooms with more than `most` participants are returned by
     /// name instead, so that the work does not grow with their size.
     pub fn concerned_by(&self, events: &[RoomEvent], most: u64) -> (BTreeSet<Arc<str>>, Vec<Arc<str>>) {

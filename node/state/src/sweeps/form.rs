@@ -14,6 +14,7 @@
 //!          redriven            consumer · keys · next · before
 //!          ended               offset · consumer option
 //!          cancellation        next offset · end offset · next delayed · end delayed
+//!          deleted rooms       last room bytes
 //!          deletion, schedules
 //! ```
 
@@ -35,6 +36,8 @@ const ENDED_TAG: u8 = 8;
 const REDRIVEN_TAG: u8 = 9;
 /// From log format 7 on.
 const CANCELLATION_TAG: u8 = 10;
+/// From log format 8 on.
+const DELETED_ROOMS_TAG: u8 = 11;
 
 wire! { Compact:
     struct EarlierJobs { next_offset, end_offset, next_delayed, end_delayed }
@@ -79,6 +82,7 @@ impl Wire for SweepTask {
             Self::Deletion => put!(out, DELETION_TAG),
             Self::Unwanted(offset, again) => put!(out, UNWANTED_TAG, *offset, *again),
             Self::Cancellation(jobs) => put!(out, CANCELLATION_TAG, *jobs),
+            Self::DeletedRooms(after) => put!(out, DELETED_ROOMS_TAG, *after),
             Self::Schedules => put!(out, SCHEDULES_TAG),
         }
     }
@@ -100,6 +104,7 @@ impl Wire for SweepTask {
             DELETION_TAG => Self::Deletion,
             UNWANTED_TAG => Self::Unwanted(reader.get(what)?, reader.get(what)?),
             CANCELLATION_TAG => Self::Cancellation(reader.get(what)?),
+            DELETED_ROOMS_TAG => Self::DeletedRooms(reader.get(what)?),
             SCHEDULES_TAG => Self::Schedules,
             tag => {
                 let purge = Purge {

@@ -1,5 +1,7 @@
 //! Tests rooms and deleted messages against a plain model, with the state saved and loaded in between.
 
+mod deleting;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
@@ -8,6 +10,7 @@ use wiber_protocol::{
     jobs::QueueChanges,
     rooms::{Grant, MAX_BLOCKS_OF_PERSON, MAX_PARTICIPANTS, MAX_ROOMS_OF_PERSON},
     topic_op::TopicAction,
+    upkeep::HISTORY_FORMAT,
     work_op::WorkAction,
 };
 
@@ -67,6 +70,19 @@ fn notice(state: &State, target: u64) -> Record {
     record
 }
 
+/// Returns the notice that deletes the messages of `person` at the sorted `offsets`.
+fn erasure(state: &State, person: &str, offsets: &[u64]) -> Record {
+    let (target, earlier) = offsets.split_last().unwrap();
+    let mut record = notice(state, *target);
+    record.extras.as_mut().unwrap().chat_op = Some(Box::new(ChatOp::DeleteMany {
+        target: *target,
+        created: state.topics.get(ROOM).unwrap().created_index,
+        earlier: earlier.iter().copied().collect(),
+        author: Rooms::author_hash(person),
+    }));
+    record
+}
+
 fn unread(state: &State, person: &str) -> Option<u64> {
     let row = state.rooms.participation(ROOM, person)?;
     // A list asks only for the offsets after the marker, and a gateway for all.
@@ -83,9 +99,31 @@ struct Model {
     /// The sender of each stored record, or `None` if it is quiet.
     stored: BTreeMap<u64, Option<&'static str>>,
     participants: BTreeSet<&'static str>,
+    /// The offset of the newest notice of an erasure.
+    erasure: Option<u64>,
 }
 
 impl Model {
+    /// Erases what `person` has sent from the offset `first` on.
+    fn erase(&mut self, state: &mut State, person: &str, first: u64) {
+        let own = self
+            .stored
+            .range(first..)
+            .filter(|(_, sender)| **sender == Some(person));
+        let offsets: Vec<_> = own.map(|(offset, _)| *offset).collect();
+        if offsets.is_empty() {
+            return;
+        }
+        let outcome = commit(state, erasure(state, person, &offsets));
+        let PublishOutcome::Published { offset: notice, .. } = outcome else {
+            return assert_eq!((outcome, state.log_format()), (PublishOutcome::NeedsFormat(8), 7));
+        };
+        for offset in offsets.into_iter().chain(self.erasure.replace(notice)) {
+            self.stored.remove(&offset);
+        }
+        self.stored.insert(notice, None);
+    }
+
     fn step(&mut self, state: &mut State, (action, person, number): (u8, usize, u64)) {
         let (person, end) = (PEOPLE[person], state.topics.high_watermark(ROOM));
         let offset = end - number % (end + 1).min(40);
@@ -143,6 +181,7 @@ impl Model {
                 self.stored
                     .extend((state.topics.high_watermark(ROOM) > end).then_some((end + 1, None)));
             }
+            36.. => self.erase(state, person, offset),
             _ => {
                 let outcome = commit(state, message(state, person, offset, action < 20));
                 assert_eq!(
@@ -160,6 +199,8 @@ impl Model {
 
     fn check(&self, state: &State) {
         assert_eq!(state.check(), Ok(()));
+        assert!(state.rooms.is_room(ROOM));
+        assert_eq!(state.rooms.erasure_notice(ROOM), self.erasure);
         let topic = state.topics.get(ROOM).unwrap();
         let stored: Vec<_> = topic.records_from(0).map(|(offset, _)| offset).collect();
         assert_eq!(stored, self.stored.keys().copied().collect::<Vec<_>>());
@@ -190,8 +231,8 @@ impl Model {
 }
 
 /// Runs `steps`, and compares the state with the one that its index segments add up to.
-fn run(steps: &[(u8, usize, u64)]) {
-    let (mut state, mut model) = (state_in_format(7), Model::default());
+fn run(format: u32, steps: &[(u8, usize, u64)]) {
+    let (mut state, mut model) = (state_in_format(format), Model::default());
     state.limits.segment_entries = 7;
     for step in [(0, 0, 0)].iter().chain(steps) {
         model.step(&mut state, *step);
@@ -219,8 +260,11 @@ fn run(steps: &[(u8, usize, u64)]) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn counts_and_gaps_follow_the_model_and_survive_saving(steps in prop::collection::vec((0_u8..36, 0_usize..3, 0_u64..1_000), 200)) {
-        run(&steps);
+    fn counts_and_gaps_follow_the_model_and_survive_saving(
+        format in 7..=HISTORY_FORMAT,
+        steps in prop::collection::vec((0_u8..38, 0_usize..3, 0_u64..1_000), 200),
+    ) {
+        run(format, &steps);
     }
 }
 
@@ -228,7 +272,14 @@ proptest! {
 #[should_panic = "the loaded state differs"]
 fn a_deletion_in_an_earlier_segment_must_be_saved() {
     mutant::set_active_mutant(Some(Mutant::DeletionNotSaved));
-    run(&[[(30, 0, 0); 10], [(9, 0, 7); 10]].concat());
+    run(7, &[[(30, 0, 0); 10], [(9, 0, 7); 10]].concat());
+}
+
+#[test]
+#[should_panic = "the loaded state differs"]
+fn a_closed_name_must_be_saved() {
+    mutant::set_active_mutant(Some(Mutant::ClosedNameNotSaved));
+    run(HISTORY_FORMAT, &[(5, 0, 0); 20]);
 }
 
 #[test]

@@ -198,3 +198,23 @@ fn a_notice_removes_its_message_from_the_feed_and_from_pages_that_were_loaded_be
         "the feed has forgotten some notices"
     );
 }
+
+#[test]
+fn the_notice_of_an_erasure_removes_all_records_from_the_feed_and_from_earlier_pages() {
+    let feed = feed();
+    (1..=10).for_each(|offset| push(&feed, offset, None));
+    let seat = FeedCursor::new(feed.clone(), 1, 1, None);
+    let before = seat.required_end();
+    let mut notice = Box::<RecordDetails>::default();
+    notice.line.offset = 11;
+    for (name, value) in [
+        (HEADER_DELETED, "5"),
+        (wiber_protocol::chat_op::HEADER_ERASED, "3"),
+    ] {
+        notice.line.headers.insert(name.to_owned(), value.to_owned());
+    }
+    feed.push(11, Record::new(notice, None));
+    assert_eq!(feed.0.lock().first, 11);
+    assert!(seat.may_be_deleted(2, before));
+    assert!(!seat.may_be_deleted(2, seat.required_end()));
+}

@@ -260,6 +260,49 @@ fn a_deleted_message_is_replaced_by_its_notice_and_gets_no_second_life() {
 }
 
 #[test]
+fn after_an_erasure_every_device_loads_the_room_again_and_no_repeat_is_stored() {
+    let rig = Rig::new(&[]);
+    let [mut ada, mut bob, mut max] = ["ada", "bob", "max"].map(|name| rig.user(name, &with_calls()));
+    for name in ["ada", "bob", "max"] {
+        add(&rig, name, &json!({}));
+    }
+    let epoch = ada.subscribe(ROOM).unwrap()["epoch"].take();
+    bob.subscribe("#bob").unwrap();
+    let message = |id: &str| json!({"channel": ROOM, "id": id, "data": id, "seen": 0});
+    max.call("send", &message("spam-1")).unwrap();
+    ada.call("send", &message("kept")).unwrap();
+    for id in ["spam-2", "spam-3"] {
+        max.call("send", &message(id)).unwrap();
+    }
+    for offset in 1..=4 {
+        assert_eq!(ada.next_push()["pub"]["offset"], offset);
+    }
+    let erased = rig.backend_request("POST", "/api/users/erase", r#"{"user":"max","rooms":true}"#);
+    assert_eq!(erased["messages"], 3);
+
+    assert_eq!(ada.next_push()["unsubscribe"]["code"], 2500);
+    let row = next_news(&mut bob, "deleted")["conversation"].take();
+    assert_eq!(
+        (&row["unread"], &row["last"]["text"]),
+        (&1.into(), &"kept".into())
+    );
+    let from = |offset: u64| json!({"channel": ROOM, "recover": true, "offset": offset, "epoch": epoch});
+    assert_ne!(ada.ask("subscribe", &from(4)).unwrap()["recovered"], true);
+    assert_eq!(bob.ask("subscribe", &from(5)).unwrap()["recovered"], true);
+    assert_eq!(offsets(&mut ada, json!({})), Ok(json!([2, 5])));
+
+    for name in ["max", "eve"] {
+        add(&rig, name, &json!({}));
+    }
+    // The dedup window answers for the erased messages. An id that it lacks could be an older one.
+    assert_eq!(max.call("send", &message("spam-1")).unwrap()["duplicate"], true);
+    assert_eq!(max.call("send", &message("unknown")), Err(112));
+    let mut eve = rig.user("eve", &json!({}));
+    assert_eq!(eve.call("send", &message("new")).unwrap()["offset"], 6);
+    assert_eq!(ada.next_push()["pub"]["data"], "new");
+}
+
+#[test]
 fn a_stored_message_is_recognised_after_its_sender_is_muted_removed_or_blocked() {
     let rig = Rig::new(&[]);
     let mut ada = rig.user("ada", &json!({}));

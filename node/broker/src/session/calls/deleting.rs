@@ -1,39 +1,25 @@
-//! Deletes single messages of conversations and rooms, and erases a person's rows.
+//! Deletes single messages of conversations and rooms.
 //!
 //! One record deletes a message and tells of it: the *notice*. Its id is a hash of the message's id, by which the search
 //! for a late repeat recognises it.
 
-use std::{ops::ControlFlow, time::Duration};
-
-use tokio::time::Instant;
 use wiber_protocol::{
     calls::{Caller, Declined},
     chat_op::{
-        self, ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET, NOTICE_ID_HEX_DIGITS,
-        NOTICE_ID_PREFIX, PARTICIPANTS_FORMAT,
+        self, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET, NOTICE_ID_HEX_DIGITS, NOTICE_ID_PREFIX,
     },
     conversation::people_of,
     record::Record,
-    rooms::{Access, Erased},
+    rooms::Access,
     rpc::PublishOutcome,
 };
-use wiber_state::{Committed, Query, Start, mutant};
+use wiber_state::Committed;
 
 use super::{CallError, Calls, rooms::refusal};
 use crate::{
     replica::Replica,
-    rights::ClusterRight,
-    session::{
-        NotStored,
-        conversations::summaries::{cost_of, sender_of},
-    },
+    session::conversations::summaries::{cost_of, sender_of},
 };
-
-/// One request of an erasure begins no further step after this time.
-const ERASURE_TIME: Duration = Duration::from_millis(500);
-/// One step of an erasure deletes at most this many messages, and reads records of at most this cost.
-const DELETIONS_PER_STEP: usize = 256;
-const COST_PER_STEP: u64 = 8_192;
 
 pub(super) fn notice_id(message_id: &str) -> String {
     let hash = blake3::hash(message_id.as_bytes()).to_hex();
@@ -46,7 +32,7 @@ pub(super) fn deleted_offset(record: &Record) -> Option<u64> {
 }
 
 impl Calls {
-    fn notice(&self, message: &Committed, created: u64) -> Record {
+    pub(super) fn notice(&self, message: &Committed, created: u64) -> Record {
         let (stamper, target) = (self.session.broker.stamper(), message.offset);
         Record {
             id: notice_id(&message.record.id),
@@ -60,8 +46,12 @@ impl Calls {
         }
     }
 
-    /// Commits notices, and returns how many messages they have deleted.
-    async fn commit_notices(&self, replica: &Replica, notices: Vec<Record>) -> Result<u64, CallError> {
+    /// Commits notices, and returns how many are stored. The targets of the others were deleted already.
+    pub(super) async fn commit_notices(
+        &self,
+        replica: &Replica,
+        notices: Vec<Record>,
+    ) -> Result<u64, CallError> {
         let outcomes = self.session.commit_change(replica, notices).await?;
         let deleted = outcomes.into_iter().map(|outcome| match outcome {
             PublishOutcome::Published { .. } => Ok(1),
@@ -121,127 +111,5 @@ impl Calls {
             deleting,
         )
         .await
-    }
-
-    pub(super) async fn erase(&self, person: &str, messages: bool) -> Result<Erased, CallError> {
-        let erasing = async {
-            if let Err(denied) = self.session.rights.check_cluster(ClusterRight::Operate) {
-                // A login that may erase conversations needs no further right for a person who has nothing else.
-                let has_more = messages
-                    || self.session.rights.check_follow(">").is_err()
-                    || self
-                        .session
-                        .strong_replica()
-                        .await?
-                        .state
-                        .read()
-                        .rooms
-                        .names(person);
-                return if has_more {
-                    Err(denied.into())
-                } else {
-                    Ok(Erased::default())
-                };
-            }
-            let (until, mut erased) = (Instant::now() + ERASURE_TIME, Erased::default());
-            loop {
-                let replica = self.session.strong_replica().await?;
-                erased.more = replica.log_format.current() >= PARTICIPANTS_FORMAT
-                    && (self.erase_some_rows(&replica, person, &mut erased).await?
-                        || messages && self.erase_some_messages(&replica, person, &mut erased).await?);
-                if !erased.more || Instant::now() >= until {
-                    return Ok(erased);
-                }
-            }
-        };
-        self.audited(
-            ("erase user", person, if messages { "messages" } else { "" }),
-            erasing,
-        )
-        .await
-    }
-
-    /// Returns false if the person is in no room and no block.
-    async fn erase_some_rows(
-        &self,
-        replica: &Replica,
-        person: &str,
-        erased: &mut Erased,
-    ) -> Result<bool, CallError> {
-        if !replica.state.read().rooms.names(person) {
-            return Ok(false);
-        }
-        let records = vec![self.change_record(
-            "",
-            ChatChange::Erase {
-                person: person.into(),
-            },
-        )];
-        match self.session.commit_change(replica, records).await?[0] {
-            PublishOutcome::Chat(ChatOutcome::Erased { rooms, blocks }) => {
-                erased.rooms += rooms;
-                erased.blocks += blocks;
-                Ok(true)
-            }
-            outcome => Err(refusal(outcome)),
-        }
-    }
-
-    /// Returns false if no room is left in which the person may have written. The state remembers the progress.
-    async fn erase_some_messages(
-        &self,
-        replica: &Replica,
-        person: &str,
-        erased: &mut Erased,
-    ) -> Result<bool, CallError> {
-        let (room, offsets, created) = {
-            let state = replica.state.read();
-            let mut rooms = state.rooms.left_behind(person).peekable();
-            let Some(first) = rooms.peek().map(|(room, _)| *room) else {
-                return Ok(false);
-            };
-            let found = rooms.find_map(|(room, offsets)| {
-                Some((room.clone(), offsets, state.topics.deletable(room)?.created_index))
-            });
-            found
-                .ok_or_else(|| NotStored::Refused(format!("the room {first} has the setting deny_delete")))?
-        };
-        let query = Query {
-            end: offsets.end,
-            created_index: Some(created),
-            ..Query::new(&room, Start::AtLeast(offsets.start))
-        };
-        let (mut notices, mut below, mut cost) = (Vec::new(), offsets.end, 0);
-        let most = if mutant::has_tiny_steps() {
-            2
-        } else {
-            DELETIONS_PER_STEP
-        };
-        let mut visit = |message: Committed| {
-            cost += cost_of(&message);
-            if sender_of(&message.record) == Some(person) {
-                notices.push(self.notice(&message, created));
-            }
-            if notices.len() < most && cost < COST_PER_STEP {
-                return ControlFlow::Continue(());
-            }
-            below = message.offset + 1;
-            ControlFlow::Break(())
-        };
-        replica.visit_forwards(query, &mut visit).await?;
-        if !notices.is_empty() {
-            erased.messages += self.commit_notices(replica, notices).await?;
-        }
-        self.change(
-            &room,
-            ChatChange::Wiped {
-                person: person.into(),
-                below,
-                created,
-            },
-            |_| false,
-        )
-        .await?;
-        Ok(true)
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Extent<'a> {
     /// The offsets of the oldest and the newest record that still exist, or 0.
     pub oldest: u64,
     pub newest: u64,
+    /// The offset of the room's newest notice of an erasure, or 0.
+    pub erasure_notice: u64,
     pub access: Access,
     /// The newest applied log entry.
     pub log_index: u64,
@@ -47,6 +49,7 @@ impl<'a> Extent<'a> {
                 .and_then(|topic| topic.previous_stored(u64::MAX))
                 .filter(|newest| *newest >= first)
                 .unwrap_or(0),
+            erasure_notice: state.rooms.erasure_notice(name).unwrap_or(0),
             access,
             log_index,
         }

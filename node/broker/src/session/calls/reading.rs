@@ -51,8 +51,12 @@ impl Calls {
         saved: Option<Position>,
     ) -> Result<Opened, CallError> {
         let (replica, extent) = self.current_extent(topic, caller, right).await?;
-        let stored = extent.log_start_offset.saturating_sub(1)..=extent.high_watermark;
-        let can_resume = match saved.filter(|saved| stored.contains(&saved.offset)) {
+        let mut first = extent.log_start_offset.saturating_sub(1);
+        if !mutant::is_broken(Mutant::RecoveryIgnoresErasure) {
+            // A client from before an erasure may have messages that no notice names.
+            first = first.max(extent.erasure_notice);
+        }
+        let can_resume = match saved.filter(|saved| (first..=extent.high_watermark).contains(&saved.offset)) {
             // At offset 0 the client has no records, so any epoch will do.
             Some(saved) => saved.offset == 0 || extent.has_epoch(&replica, &saved.epoch).await?,
             None => false,

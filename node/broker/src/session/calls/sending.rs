@@ -238,8 +238,13 @@ impl Calls {
                 .get(&new.topic)
                 .map_or(0, |topic| topic.count(offsets.clone()))
         };
+        let may_be_erased;
         let (extent, sent, stored, searched_ms, remembered) = {
             let state = replica.state.read();
+            may_be_erased = state
+                .rooms
+                .may_have_erased(&new.topic, &new.person, position.offset)
+                && !mutant::is_broken(Mutant::RepeatRevivesErased);
             let mut sent = state.offsets_sent_by(&new.topic, &new.person);
             sent.start = sent.start.max(position.offset.saturating_add(1));
             let remembered = state.message_status(&new.topic.as_str().into(), &new.id);
@@ -306,7 +311,8 @@ impl Calls {
                 return Ok(first);
             }
             let state = replica.state.read();
-            if *cost > max_cost || state.may_have_deleted_messages(&new.topic, sent.clone()) {
+            if *cost > max_cost || may_be_erased || state.may_have_deleted_messages(&new.topic, sent.clone())
+            {
                 return Err(Declined::CannotTell.into());
             }
             // The first copy may have been deleted during the search, with a notice beyond its end.

@@ -55,7 +55,7 @@ impl Session {
         {
             let state = replica.state.read();
             changes.news.retain(|(news, _)| !state.is_queue(&news.channel));
-            changes.has_rooms = state.rooms.row_count() > 0;
+            changes.has_rooms = !state.rooms.is_empty();
             changes.queues.retain(|topic| state.is_queue(topic));
             // Before log format 3, `apply` does not report new queues.
             if changes.lost || after.is_none() || replica.log_format.current() < 3 {

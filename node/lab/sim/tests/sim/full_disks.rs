@@ -1,11 +1,25 @@
 //! Tests which operations still work when another program has used up the disk space of all nodes.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-use wiber_sim::{clients::Wire, cluster::Cluster, full_disk::check_former_leader, run::with_healthy_cluster};
-use wiber_state::mutant::{Mutant, set_active_mutant};
+use wiber_protocol::{
+    chat_op::PARTICIPANTS_FORMAT,
+    config::Retention,
+    upkeep::{HISTORY_FORMAT, NEWEST_LOG_FORMAT},
+};
+use wiber_sim::{
+    clients::Wire,
+    cluster::Cluster,
+    full_disk::check_former_leader,
+    run::{Plan, run_in, with_healthy_cluster},
+};
+use wiber_state::{
+    WindowLimits,
+    mutant::{Mutant, set_active_mutant},
+};
+
+use crate::distance::until;
 
 /// The time within which a leader with a full disk hands over its leadership.
 const HANDOVER_TIME: Duration = Duration::from_secs(12);
@@ -75,4 +89,75 @@ fn users_are_removed_on_full_disks() {
         assert!(ask(cluster, 0, "PUBLISH t 1\nx").await.contains("disk is full"));
     });
     assert_eq!(outcome.failure, None);
+}
+
+/// Lets two bots flood a room in turns, fills the disk, and erases one of them. Returns the erasure's last answer.
+async fn erase_flooder(cluster: &Cluster) -> String {
+    const MESSAGES_PER_BATCH: usize = 200;
+    for person in ["ada", "bot", "max"] {
+        let answer = ask(cluster, 0, &format!("ROOM ADD team {person}")).await;
+        assert!(answer.starts_with("OK "), "{answer}");
+    }
+    let pair = ["bot", "rival"].map(|sender| format!("PUBLISH team 3 --header sender={sender}\nbuy"));
+    let batch = vec![pair.join("\n"); MESSAGES_PER_BATCH / 2].join("\n");
+    let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
+    for _ in 0..50 {
+        wire.send(&batch).await;
+        for _ in 0..MESSAGES_PER_BATCH {
+            let answer = wire.read_line(HANDOVER_TIME).await.expect("an answer");
+            assert!(answer.starts_with("OK "), "{answer}");
+        }
+    }
+    let file = format!("PUBLISH files 20000\n{}", "x".repeat(20_000));
+    while !ask(cluster, 0, &file).await.contains("disk is full") {
+        cluster.hosts[0].set_free_bytes(Some(0));
+    }
+    loop {
+        let answer = ask(cluster, 0, "ERASE bot --messages").await;
+        if !answer.contains(r#""more":true"#) {
+            return answer;
+        }
+    }
+}
+
+#[test]
+fn erasing_a_flooder_fits_the_reserve_and_leaves_room_for_removals_and_blocks() {
+    for (format, expected) in [
+        (PARTICIPANTS_FORMAT, "disk is full"),
+        (HISTORY_FORMAT, r#""messages":5000"#),
+    ] {
+        let plan = Plan {
+            seed: 1,
+            broken: None,
+            is_kept: false,
+        };
+        let outcome = run_in(plan, async |world| {
+            let cluster =
+                Cluster::formed_together(world.clone(), 1, Retention::default(), WindowLimits::DEFAULT);
+            cluster.hosts[0].first_log_format.store(format, Relaxed);
+            cluster.hosts[0].reserve_bytes.store(128 << 10, Relaxed);
+            cluster.start_unwatched();
+            let is_ready = || {
+                let replica = cluster.hosts[0].replica();
+                cluster.has_formed() && replica.is_some_and(|replica| replica.state().log_format() == format)
+            };
+            assert!(until(is_ready, HANDOVER_TIME).await);
+            let answer = erase_flooder(&cluster).await;
+            assert!(answer.contains(expected), "{answer}");
+            // These notices use up what is left for deletions.
+            for offset in (2..10_000).step_by(2) {
+                if ask(&cluster, 0, &format!("DELETE team {offset}"))
+                    .await
+                    .contains("disk is full")
+                {
+                    break;
+                }
+            }
+            let blocks = (0..20).map(|number| format!("BLOCK person{number} bot"));
+            for command in blocks.chain(["ROOM REMOVE team max".to_owned()]) {
+                assert_eq!(ask(&cluster, 0, &command).await, "OK changed true");
+            }
+        });
+        assert_eq!(outcome.failure, None);
+    }
 }

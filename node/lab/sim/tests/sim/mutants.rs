@@ -512,6 +512,24 @@ fn deleted_messages_that_stay_or_return_are_detected() {
 }
 
 #[test]
+fn a_deleted_room_that_opens_to_tokens_is_detected() {
+    assert_detected_as(Mutant::DeletedRoomOpens, "being a room");
+    assert_detected_as(Mutant::ClosedNameNotSaved, "being a room");
+}
+
+#[test]
+fn erased_messages_that_stay_or_return_are_detected() {
+    assert_detected_as(Mutant::ErasureSparesEarlier, "is still stored");
+    assert_detected_as(Mutant::RepeatRevivesErased, "has come back");
+}
+
+#[test]
+fn erased_messages_that_stay_on_a_device_are_detected() {
+    assert_detected_as(Mutant::RecoveryIgnoresErasure, "a device has");
+    assert_detected_as(Mutant::SubscriberIgnoresErasure, "a device has");
+}
+
+#[test]
 fn messages_without_exactly_one_job_are_detected() {
     assert_detected_as(Mutant::AnnouncedTwice, "gets a second job");
     assert_detected_as(Mutant::AnnouncementSkipsMessages, "has no job");

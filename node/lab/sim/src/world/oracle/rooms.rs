@@ -48,6 +48,10 @@ pub(crate) struct Channel {
     changes: BTreeSet<String>,
     /// Whether a deletion of the topic is still removing participants.
     is_deleting: bool,
+    /// The offset of the newest notice that has deleted several messages.
+    erasure: Option<u64>,
+    /// The people whose messages such notices have deleted.
+    erased: BTreeSet<String>,
     now: Version,
     /// Oldest first, each with its log entry. An entry can have several.
     versions: Vec<(u64, Version)>,

@@ -203,6 +203,10 @@ impl Action<'_> {
                     gateway.await_news(needed).await;
                 }
                 Judged::End(_) => return Ok(false),
+                Judged::Reload => {
+                    world.count(Count::RoomsReloaded);
+                    return Ok(false);
+                }
                 Judged::Skip => {
                     saved.complete_after = offset;
                     return self

@@ -144,7 +144,8 @@ impl Action<'_> {
             Ok(Err(PublishError::Unavailable(_))) => {}
             Ok(Err(error)) => tolerate(CallError::Rejected(error.to_string()))?,
             Err(CallError::Declined(Declined::LostPosition | Declined::CannotTell)) => {
-                self.model(|of| of.check_lost(new.seen.as_ref().map_or(u64::MAX, |seen| seen.offset)))?;
+                let seen = new.seen.as_ref().map_or(u64::MAX, |seen| seen.offset);
+                self.model(|of| of.check_cannot_tell(self.person, seen))?;
             }
             Err(CallError::Declined(Declined::NotARoom)) => self.model(|of| of.check_no_room(self.floor))?,
             Err(error) => {

@@ -76,6 +76,21 @@ impl Channel {
         })
     }
 
+    /// A message may also be refused if its sender has returned after an erasure, and has not read that far.
+    pub(crate) fn check_cannot_tell(&self, person: &str, seen: u64) -> Verdict {
+        let is_behind = |at: &Version| at.seats.get(person).is_some_and(|seat| seen < seat.joined_after);
+        // The node may be behind, so any of the person's seats counts.
+        if self.erased.contains(person) && self.since(0).any(is_behind) {
+            return Ok(());
+        }
+        self.check_lost(seen)
+    }
+
+    /// Returns whether the channel is a room whose topic is deleted.
+    pub(crate) fn is_deleted_room(&self) -> bool {
+        self.now.is_room && !self.now.exists
+    }
+
     /// `None` stands for a removal.
     pub(crate) fn check_granted(&self, floor: u64, person: &str, grant: Option<Grant>) -> Verdict {
         let holds = |at: &Version| at.seats.get(person).map(|seat| seat.grant) == grant;

@@ -1,7 +1,7 @@
 //! Applies committed records to the model, and checks that only those with the right are stored.
 
 use wiber_protocol::{
-    chat_op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_QUIET},
+    chat_op::{ChatChange, ChatOp, ChatOutcome, HEADER_DELETED, HEADER_ERASED, HEADER_QUIET, OffsetRuns},
     conversation::{HEADER_SENDER, people_of},
     record::Record,
     rooms::{Right, RoomChange, RoomEvent},
@@ -75,6 +75,30 @@ impl Channel {
         Ok(())
     }
 
+    /// Somebody may have deleted some of the `earlier` messages since the node found them.
+    fn erase_messages(&mut self, record: &Record, target: u64, earlier: &OffsetRuns) -> Verdict {
+        self.delete_message(record, target)?;
+        let notice = self.now.end + 1;
+        let author = self.message(target)?.sender.clone();
+        let count = earlier.offsets().count() + 1;
+        require(record.header(HEADER_ERASED) == Some(&count.to_string()), || {
+            format!("{record:?} deletes {count} messages")
+        })?;
+        for offset in earlier.offsets() {
+            let message = self.message(offset)?;
+            require(offset < target && message.sender == author, || {
+                format!("the erasure of {author:?} deletes {message:?}")
+            })?;
+        }
+        for offset in earlier.offsets().chain(self.erasure.replace(notice)) {
+            if let Some(message) = self.message_mut(offset) {
+                message.notice.get_or_insert(notice);
+            }
+        }
+        self.erased.extend(author);
+        Ok(())
+    }
+
     fn store(&mut self, record: &Record, offset: u64, is_announcing: bool) -> Verdict {
         self.end_deletion();
         require(offset == self.now.end + 1, || {
@@ -84,6 +108,9 @@ impl Channel {
         let is_own = matches!(op, Some(ChatOp::Send { .. }));
         match op {
             Some(&ChatOp::Delete { target, .. }) => self.delete_message(record, target)?,
+            Some(ChatOp::DeleteMany { target, earlier, .. }) => {
+                self.erase_messages(record, *target, earlier)?
+            }
             _ => self.check_new_message(record, is_own)?,
         }
         let is_chat = self.now.is_room || people_of(self.name).is_some();
@@ -142,7 +169,10 @@ impl Channel {
         is_announcing: bool,
     ) -> Verdict {
         match (outcome, record.extras().chat_op.as_deref()) {
-            (PublishOutcome::Published { offset, .. }, _) => {
+            (PublishOutcome::Published { offset, .. }, op) => {
+                if matches!(op, Some(ChatOp::DeleteMany { .. })) {
+                    world.count(Count::RoomsErasedAtOnce);
+                }
                 return self.store(record, offset, is_announcing);
             }
             (PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }, _)
