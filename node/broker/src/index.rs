@@ -168,11 +168,16 @@ impl Index {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
             let sum = self.sum_segments(at.index + 1, unsaved)?;
-            let encoded = sum
+            let snapshot = sum
                 .saved
-                .into_cut(sum.ids, cut_entry)
-                .and_then(|snapshot| snapshot.encode());
-            self.write_cut(&mut written, encoded.map_err(invalid_data_error)?)?;
+                .into_cut(Vec::new(), cut_entry)
+                .map_err(invalid_data_error)?;
+            let encoder = snapshot
+                .encode_without_ids(self.limits.window.ids)
+                .map_err(invalid_data_error)?;
+            drop(snapshot);
+            let encoded = encoder.finish(&self.ids_after(&sum.segments, unsaved)?);
+            self.write_cut(&mut written, encoded)?;
         }
         self.cut_locators(at.index + 1)?;
         self.delete_segments(at.index)?;

@@ -306,12 +306,8 @@ impl Replica {
     }
 
     /// Returns the last entry that was announced to watchers. The state may have applied later entries, whose readers
-    /// are not woken and whose news are not recorded yet. Before the first announcement, returns the state's index.
+    /// are not woken and whose news are not recorded yet.
     pub(crate) fn announced_index(&self) -> u64 {
-        let announced = || Some(self.watermarks.announced()).filter(|index| *index > 0);
-        announced().unwrap_or_else(|| {
-            let loaded = self.applied_index();
-            announced().unwrap_or(loaded)
-        })
+        self.watermarks.announced()
     }
 }

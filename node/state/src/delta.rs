@@ -282,7 +282,7 @@ impl DeltaSum {
         // Merge before applying the deletions in `delta.expired`. Otherwise the merge could delete the records of a
         // topic that the same `delta` exempts from retention.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 4 << 20 };
-        if self.readers.len() > 1 && self.unread_bytes > 2 * self.merged_bytes + slack_bytes {
+        if self.readers.len() > 1 && self.unread_bytes > self.merged_bytes / 2 * 3 + slack_bytes {
             let merged = self.take_topics()?;
             self.push_reader(merged)?;
         }
@@ -312,13 +312,8 @@ impl DeltaSum {
             }
             return Ok(());
         }
-        // Copy a small part of a file, because the slice would keep the whole file in memory.
-        let is_small = delta.topics.len() < 4 << 20;
-        self.push_reader(if is_small {
-            Bytes::copy_from_slice(&delta.topics)
-        } else {
-            delta.topics
-        })
+        // Copy the bytes, because a slice would keep the whole file in memory.
+        self.push_reader(Bytes::copy_from_slice(&delta.topics))
     }
 
     fn push_reader(&mut self, topics: Bytes) -> Result<(), DecodeError> {

@@ -112,7 +112,7 @@ pub use revocations::Revocations;
 pub use rooms::Rooms;
 pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, ScheduleState, Schedules};
-pub use snapshot::Snapshot;
+pub use snapshot::{Snapshot, SnapshotEncoder};
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, Stream, StreamCopy,
     StreamEvent, Streams,

@@ -125,8 +125,8 @@ mutants! {
     MergeLosesRows,
     /// The split of a merged span is missing from the saved changes.
     SplitNotSaved,
-    /// A full checkpoint lacks the ids of the dedup window.
-    IdsNotInFullCheckpoint,
+    /// A start does not read the ids of the index segments that the full checkpoint covers.
+    IdsEndAtFullCheckpoint,
     /// No disk space is reserved for the records that cleaning must copy.
     /// Only `--filling` detects this.
     NoRoomToClean,

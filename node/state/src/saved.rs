@@ -249,24 +249,23 @@ impl SavedState {
     }
 
     /// Builds a state that can only replay the next index segment. It lacks the idle topics for which `is_needed` returns
-    /// false. Check [`crate::Topics::missed_names`] after the replay.
+    /// false, and the dedup window ([`State::add_ids`]). Check [`crate::Topics::missed_names`] after the replay.
     pub fn into_partial_state(
         self,
         limits: StateLimits,
-        ids: Vec<RememberedId>,
         is_needed: &dyn Fn(&str, &Topic) -> bool,
     ) -> Result<State, DecodeError> {
         let (checkpoint, sum) = self.finish()?;
-        State::from_delta_sum(limits, checkpoint, ids, sum, [], is_needed)
+        State::from_delta_sum(limits, checkpoint, Vec::new(), sum, [], is_needed)
     }
 
-    /// Returns the whole state as of the end of the last added segment, in the form of a snapshot.
-    pub fn into_full_checkpoint(self, ids: Vec<RememberedId>) -> Result<Snapshot, DecodeError> {
+    /// Returns the whole state as of the end of the last added segment, in the form of a snapshot without ids.
+    pub fn into_full_checkpoint(self) -> Result<Snapshot, DecodeError> {
         let (checkpoint, mut sum) = self.finish()?;
         sum.cut = checkpoint.cut.map(|cut| cut.index);
         Ok(Snapshot {
             checkpoint,
-            ids,
+            ids: Vec::new(),
             deltas: vec![sum.into_delta()?],
         })
     }

@@ -77,15 +77,11 @@ impl State {
         };
         let mut window = DedupWindow::new(limits.window);
         window.producers = checkpoint.producers;
-        for id in ids {
-            window.put(id);
-        }
-        window.expire(checkpoint.clock_ms);
         let mut streams = checkpoint.streams;
         streams.tasks = LeaderTasks::new(sum.leader_tasks);
         let consumers = Consumers::new(sum.consumers);
         consumers.index_lanes(&mut topics);
-        let state = Self {
+        let mut state = Self {
             applied: checkpoint.applied,
             membership: checkpoint.membership,
             format,
@@ -127,8 +123,18 @@ impl State {
                 checkpoint.applied.map_or(0, |at| at.index + 1),
             ),
         };
+        state.add_ids(ids);
         state.debug_check(0);
         Ok(state)
+    }
+
+    /// Fills the dedup window of a state that was just loaded. `ids` are oldest first.
+    pub fn add_ids(&mut self, ids: Vec<RememberedId>) {
+        self.ids.window.reserve(ids.len());
+        for id in ids {
+            self.ids.window.put(id);
+        }
+        self.ids.window.expire(self.clock_ms);
     }
 
     pub fn is_segment_full(&self) -> bool {

@@ -22,6 +22,22 @@ pub struct Snapshot {
     pub deltas: Vec<Delta>,
 }
 
+/// An encoded snapshot that still lacks its ids.
+pub struct SnapshotEncoder(BytesMut);
+
+impl SnapshotEncoder {
+    pub fn finish(self, ids: &[RememberedId]) -> Bytes {
+        let mut out = self.0;
+        put_varint(&mut out, ids.len() as u64);
+        for id in ids {
+            id.put(&mut out);
+        }
+        let crc = crc32c::crc32c(&out);
+        out.put_u32_le(crc);
+        out.freeze()
+    }
+}
+
 impl Snapshot {
     /// Notes in the snapshot that the log is deleted up to the snapshot's last entry. `cut_entry` is the log entry that
     /// ordered this deletion (see [`crate::UpkeepState::cut_entry`]).
@@ -34,9 +50,13 @@ impl Snapshot {
 
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
+        Ok(self.encode_without_ids(self.ids.len())?.finish(&self.ids))
+    }
+
+    /// Begins to encode the snapshot, with room for `max_ids`. The caller can then free the snapshot before it loads the ids.
+    pub fn encode_without_ids(&self, max_ids: usize) -> Result<SnapshotEncoder, DecodeError> {
         let topic_bytes: usize = self.deltas.iter().map(|delta| delta.topics.len()).sum();
-        let mut out =
-            BytesMut::with_capacity((64 << 10) + topic_bytes + self.ids.len() * RememberedId::BYTES);
+        let mut out = BytesMut::with_capacity((64 << 10) + topic_bytes + max_ids * RememberedId::BYTES);
         let sum = || {
             let mut sum = DeltaSum::default();
             self.deltas.iter().try_for_each(|delta| sum.add(delta.clone()))?;
@@ -53,13 +73,7 @@ impl Snapshot {
             self.checkpoint
                 .encode_into(&mut out, Some(&sum()?.into_topic_ends()?));
         }
-        put_varint(&mut out, self.ids.len() as u64);
-        for id in &self.ids {
-            id.put(&mut out);
-        }
-        let crc = crc32c::crc32c(&out);
-        out.put_u32_le(crc);
-        Ok(out.freeze())
+        Ok(SnapshotEncoder(out))
     }
 
     /// Verifies the checksum of an encoded snapshot, and decodes only its checkpoint.

@@ -2,7 +2,8 @@
 //! segments. So the time of a start does not depend on the length of the log.
 //!
 //! The file is made from the previous one and the segments since, without the state in memory. Those segments stay,
-//! because a cut needs the state at an earlier point. So a node can always do without this file.
+//! because a cut needs the state at an earlier point. So a node can always do without this file. It lacks the dedup window,
+//! which the newest segments have.
 //!
 //! ```text
 //! file = snapshot · cluster: u128 · group: u32 · count · { segment }* · length of the snapshot: u64 · crc32c: u32
@@ -17,10 +18,7 @@ use std::{
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use wiber_folder::atomic_file::{error_with_path, temporary_path};
 use wiber_protocol::{codec::Reader, put};
-use wiber_state::{
-    SegmentMeta, Snapshot,
-    mutant::{self, Mutant},
-};
+use wiber_state::{SegmentMeta, Snapshot};
 use wiber_storage::Stamp;
 
 use super::{Damage, Index, cut_file::remove, file::checksum_mismatch, invalid_data_error};
@@ -74,14 +72,8 @@ impl Index {
     /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. Does not delay the other writes of
     /// the index. Fails with `NotFound` if a cut has deleted a needed file meanwhile. Blocks.
     pub(crate) fn write_full_checkpoint(&self, last_index: u64) -> io::Result<()> {
-        let mut sum = self.sum_intact_segments(last_index + 1)?;
-        if mutant::is_broken(Mutant::IdsNotInFullCheckpoint) {
-            sum.ids.clear();
-        }
-        let snapshot = sum
-            .saved
-            .into_full_checkpoint(sum.ids)
-            .map_err(invalid_data_error)?;
+        let sum = self.sum_intact_segments(last_index + 1)?;
+        let snapshot = sum.saved.into_full_checkpoint().map_err(invalid_data_error)?;
         let body = snapshot.encode().map_err(invalid_data_error)?;
         drop(snapshot);
         let mut rest = BytesMut::new();

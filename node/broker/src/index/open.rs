@@ -103,7 +103,15 @@ pub(crate) fn open(
         opened => opened?.unwrap_or_default(),
     };
     let (cut, mut dropped) = (snapshot.checkpoint.applied, Vec::new());
-    let mut state = index.restore(snapshot, &mut dropped)?;
+    let mut state = match index.restore(snapshot, &mut dropped) {
+        // A segment that the full checkpoint covers could not be rebuilt. Without the checkpoint, the node replays it.
+        Err(error) if index.start_cost.lock().covered.is_some() => {
+            tracing::warn!(target: "storage", "loading the index segments instead of the full checkpoint: {error}");
+            index.cut_full_checkpoint(u64::MAX)?;
+            index.restore(index.snapshot()?.unwrap_or_default(), &mut dropped)?
+        }
+        restored => restored?,
+    };
     index.open_locators(cut.map_or(0, |cut| cut.index + 1))?;
     let mut written = SnapshotOnDisk {
         cut: cut.map(|cut| cut.index),
@@ -179,10 +187,8 @@ impl Index {
             useless.push(first);
         }
         self.remove(useless.into_iter())?;
-        sum.add_ids(self.limits.window, |first| {
-            self.read_or_rebuild(first, file::Header::ids)
-        })?;
-        (sum.saved.into_state(self.limits, sum.ids, sum.segments)).map_err(invalid_data_error)
+        let ids = self.ids_after(&sum.segments, &[])?;
+        (sum.saved.into_state(self.limits, ids, sum.segments)).map_err(invalid_data_error)
     }
 
     fn begin_sum(&self, cut: Snapshot) -> io::Result<Sum> {

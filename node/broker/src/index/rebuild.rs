@@ -66,8 +66,9 @@ impl Index {
             let sum = self.sum_segments(first, &[])?;
             let is_needed =
                 |name: &str, topic: &Topic| replays == MAX_PARTIAL_REPLAYS || needed.contains(name, topic);
-            let state = sum.saved.into_partial_state(self.limits, sum.ids, &is_needed);
+            let state = sum.saved.into_partial_state(self.limits, &is_needed);
             let mut state = state.map_err(invalid_data_error)?;
+            state.add_ids(self.ids_after(&sum.segments, &[])?);
             match replay(&mut state, first, &self.log)? {
                 Some(segment) => break segment,
                 None => needed

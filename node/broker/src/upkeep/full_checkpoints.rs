@@ -20,7 +20,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let (state_bytes, min_bytes, cut) = {
             let state = replica.state.read();
             let min_bytes = state.limits.segment_bytes / MIN_CHANGES_SHARE;
-            (state.bytes_after_checkpoint(), min_bytes, state.upkeep.cut)
+            (state.delta_bytes(), min_bytes, state.upkeep.cut)
         };
         let Some(last_index) = replica.index.full_checkpoint_due(state_bytes.max(min_bytes)) else {
             continue;

@@ -163,6 +163,14 @@ impl DedupWindow {
         });
     }
 
+    /// Makes room for `count` more ids at once, because growing in steps would copy the queue.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        if count > 0 {
+            self.queue
+                .reserve_exact((self.queue.len() + count + 1).next_power_of_two() - self.queue.len());
+        }
+    }
+
     /// Adds an id at the end of the queue, as the newest one. Forgets the oldest id if the window is full.
     pub fn put(&mut self, id: RememberedId) {
         let number = self.forgotten + self.queue.len() as u64;

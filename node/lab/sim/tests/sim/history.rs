@@ -40,6 +40,6 @@ mod mutants {
 
     #[test]
     fn a_full_checkpoint_without_ids_is_detected() {
-        assert_detected_by(history, Mutant::IdsNotInFullCheckpoint, "no duplicate");
+        assert_detected_by(history, Mutant::IdsEndAtFullCheckpoint, "no duplicate");
     }
 }
