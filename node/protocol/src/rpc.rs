@@ -48,7 +48,7 @@ const VERSION: u8 = 1;
 /// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
 /// | 9 | and [`Request::MissingBackups`] |
 /// | 10 | and [`Request::Found`] |
-/// | 11 | and [`Request::ShortOfMemory`], [`PublishOutcome::NoMemory`] |
+/// | 11 | and [`Request::ShortOfMemory`], [`Request::IsLocated`], [`PublishOutcome::NoMemory`] |
 pub const FRAMES: u32 = 11;
 /// The first version of the protocol between nodes ([`FRAMES`]) that has [`Request::ShortOfMemory`] and
 /// [`PublishOutcome::NoMemory`].

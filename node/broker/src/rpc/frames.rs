@@ -79,6 +79,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Configuration { .. }
         | Request::Cut { .. }
         | Request::MissingBackups { .. }
+        | Request::IsLocated
         | Request::ShortOfMemory
         | Request::Hello(_)
         | Request::History(_) => 0,

@@ -1,6 +1,6 @@
 //! Keeps the topics' spans as coarse as their limits allow (`node/state/src/topic/spans.rs`). Both tasks run on the leader.
 //!
-//! After the switch to log format 8, the leader makes the older topics compact, as soon as it has locators for their records.
+//! After the switch to log format 8, the leader makes the older topics compact, as soon as the members have locators for them.
 //! And if a topic with merged spans gets a limit, the leader looks up the sizes and times of its oldest records, and proposes
 //! a split.
 
@@ -8,8 +8,14 @@ mod split;
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use wiber_protocol::upkeep::{HISTORY_FORMAT, SpanSplit, Upkeep};
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    rpc::{Request, Response},
+    upkeep::{HISTORY_FORMAT, SpanSplit, Upkeep},
+};
 use wiber_state::{State, mutant};
 
 use self::split::{Clocks, SplitRule};
@@ -36,6 +42,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let mut next_name: Arc<str> = "".into();
     loop {
         replica.await_period(PERIOD).await;
+        let may_compact = may_compact(&replica).await;
         while let Leader::Own { term } = replica.leader()
             && replica.log_format.has_applied_own_term(term)
             && replica.log_format.current() >= HISTORY_FORMAT
@@ -44,7 +51,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             let began = Instant::now();
             let step = match next_splits(&replica, term).await {
                 Some(splits) => Upkeep::Split(splits),
-                None if let Some(names) = next_to_compact(&replica, &mut next_name).await => {
+                None if may_compact && let Some(names) = next_to_compact(&replica, &mut next_name).await => {
                     Upkeep::Compact(names)
                 }
                 None => break,
@@ -60,12 +67,32 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
+/// Returns whether this leader has topics to make compact, and no member needs their lists of locations any more. A member
+/// that does not answer is not awaited.
+async fn may_compact(replica: &Replica) -> bool {
+    if !matches!(replica.leader(), Leader::Own { .. })
+        || replica.log_format.current() < HISTORY_FORMAT
+        || replica.state.read().topics.totals().old_topics == 0
+    {
+        return false;
+    }
+    let lacks_locators = async |(id, member): (RaftId, Member)| {
+        let link = replica
+            .links
+            .get(&member)
+            .filter(|link| link.connected().is_some())?;
+        let answer = link
+            .call(Request::IsLocated, Some(id), replica.timings.comparison)
+            .await;
+        matches!(answer, Ok(Response::IsLocated(false))).then_some(())
+    };
+    let answers = join_all(replica.other_members().into_iter().map(lacks_locators)).await;
+    answers.iter().all(Option::is_none) && replica.are_segments_located()
+}
+
 /// Returns the next topics that are not compact, from `next_name` on, and advances that name.
 async fn next_to_compact(replica: &Replica, next_name: &mut Arc<str>) -> Option<Vec<Arc<str>>> {
-    while replica.state.read().topics.totals().old_topics > 0
-        && !replica.disk_space.is_full()
-        && replica.are_segments_located()
-    {
+    while replica.state.read().topics.totals().old_topics > 0 && !replica.disk_space.is_full() {
         let names = collect_old_topics(&replica.state.read(), next_name);
         if !names.is_empty() {
             return Some(names);

@@ -430,6 +430,8 @@ pub enum Request {
     Found(FormedCluster),
     /// The sender is short of memory. It repeats this notice to all members for as long as the shortage lasts.
     ShortOfMemory,
+    /// Asks whether the member has locators for all its sealed index segments. Needs log format 8.
+    IsLocated,
 }
 
 /// The body of a response.
@@ -468,6 +470,7 @@ pub enum Response {
     Cut(Bytes),
     MissingBackups,
     ShortOfMemory,
+    IsLocated(bool),
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -521,6 +524,7 @@ impl Request {
             | Self::Configuration { .. }
             | Self::MissingBackups { .. }
             | Self::ShortOfMemory
+            | Self::IsLocated
             | Self::Cut { .. } => RpcKind::History,
         }
     }
@@ -547,6 +551,7 @@ impl Response {
             | Self::Configuration(_)
             | Self::MissingBackups
             | Self::ShortOfMemory
+            | Self::IsLocated(_)
             | Self::Cut(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })

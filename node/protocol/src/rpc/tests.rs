@@ -385,6 +385,8 @@ fn the_frames_for_a_snapshot_and_for_backups_decode_to_themselves() {
         Body::Response(Response::MissingBackups),
         Body::Request(Request::ShortOfMemory),
         Body::Response(Response::ShortOfMemory),
+        Body::Request(Request::IsLocated),
+        Body::Response(Response::IsLocated(true)),
         Body::Request(Request::Found(FormedCluster {
             cluster_id: ClusterId(7),
             founding: Membership::default(),

@@ -60,6 +60,7 @@ wire! { Fixed:
         33 => MissingBackups { continuous, file },
         34 => Found(formed),
         35 => ShortOfMemory,
+        36 => IsLocated,
     }
     enum Response {
         1 => Probe(reply),
@@ -82,6 +83,7 @@ wire! { Fixed:
         31 => DiskReport(report),
         33 => MissingBackups,
         35 => ShortOfMemory,
+        36 => IsLocated(is_located),
         255 => Refused(reason),
     }
     struct DiskReport { spare_bytes, log_bytes, capacity_bytes, copy_bytes, end_index }

@@ -216,6 +216,7 @@ impl Handlers {
                 replica.memory.note_shortage(from);
                 Ok(Response::ShortOfMemory)
             }
+            Request::IsLocated => Ok(Response::IsLocated(replica.are_segments_located())),
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
             | Request::Found(_)
