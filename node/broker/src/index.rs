@@ -56,9 +56,7 @@ use wiber_state::{Packer, SealedSegment, SegmentContents, SegmentTables, StateLi
 use self::{cache::SegmentCache, full_checkpoint::StartCost};
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
-const CACHED_TABLES: usize = 8;
-/// The same for the tables with their topics, which only readers of whole segments need.
-const CACHED_CONTENTS: usize = 2;
+const CACHED_SEGMENTS: usize = 8;
 const SEGMENT_SUFFIX: &str = ".part";
 
 /// The reason why an index file cannot be used.
@@ -97,14 +95,16 @@ pub(crate) struct Index {
     is_cut_lost: AtomicBool,
     /// The repairs that are not reported yet, as `(file, where the intact data came from)`.
     repaired: Mutex<Vec<(PathBuf, &'static str)>>,
+    /// The error of a reader's repair that could not write to the disk.
+    failed_repair: Mutex<Option<String>>,
     /// Notified after a repair, and when the snapshot is lost.
     damage_found: Notify,
     /// Whether the [`IndexWriter`] is paused because the disk is full.
     is_disk_full: AtomicBool,
     /// Whether the disk had no space for the last snapshot that the leader sent.
     is_snapshot_refused: AtomicBool,
-    cached_tables: SegmentCache<Tables, CACHED_TABLES>,
-    cached_contents: SegmentCache<SegmentContents, CACHED_CONTENTS>,
+    cached_tables: SegmentCache<Tables, CACHED_SEGMENTS>,
+    cached_contents: SegmentCache<SegmentContents, CACHED_SEGMENTS>,
     /// Locked after `writing`.
     start_cost: Mutex<StartCost>,
     pub locators: locators::Locators,
@@ -233,7 +233,7 @@ impl Index {
                         "retention deleted the index segment that begins at entry {segment}"
                     )));
                 }
-                self.read_or_rebuild(segment, read)
+                (self.read_or_rebuild(segment, read)).inspect_err(|error| self.note_failed_repair(error))
             }
             other => other,
         }

@@ -4,6 +4,8 @@
 //! log entry with copies of all live records in one range of addresses. These ranges do not overlap. So reading the
 //! chunks in address order returns the records in their original order, wherever the chunks are in the log.
 
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
 use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
 use crate::{Invariant, invariant::CheckResult, journal::Journaled};
@@ -24,9 +26,27 @@ pub struct Chunks {
     /// The first log entry that is not cleaned. Every live record of an earlier entry has been copied into a chunk.
     pub uncleaned: u64,
     pub(super) by_last_index: Journaled<u64, ChunkPlace>,
+    /// The keys of `by_last_index`, by the chunk's own log entry.
+    by_entry: BTreeMap<u64, u64>,
 }
 
 impl Chunks {
+    pub(super) fn new(uncleaned: u64, by_last_index: Journaled<u64, ChunkPlace>) -> Self {
+        Self {
+            uncleaned,
+            by_entry: by_last_index
+                .values()
+                .map(|chunk| (chunk.entry, chunk.last_index))
+                .collect(),
+            by_last_index,
+        }
+    }
+
+    /// Returns whether any of these log entries is a chunk that is still in use.
+    pub fn has_any_in(&self, entries: RangeInclusive<u64>) -> bool {
+        self.by_entry.range(entries).next().is_some()
+    }
+
     /// Returns the chunks that cover the original log entries from `log_index` on, in the order of those entries.
     pub fn chunks_from(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
         self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)
@@ -58,8 +78,10 @@ impl Chunks {
         }
         for old in overlapped {
             self.by_last_index.remove(&old.last_index);
+            self.by_entry.remove(&old.entry);
         }
         if !chunk.records.is_empty() {
+            self.by_entry.insert(entry, last_index);
             self.by_last_index.insert(
                 last_index,
                 ChunkPlace {
@@ -76,12 +98,8 @@ impl Chunks {
     /// Forgets the log entries up to `last_index`, which contain no live records any more.
     pub(super) fn cut(&mut self, last_index: u64) {
         self.uncleaned = self.uncleaned.max(last_index + 1);
-        let dead: Vec<_> = self
-            .chunks_from(0)
-            .filter(|chunk| chunk.entry <= last_index)
-            .collect();
-        for chunk in dead {
-            self.by_last_index.remove(&chunk.last_index);
+        for (_, key) in self.by_entry.extract_if(..=last_index, |_, _| true) {
+            self.by_last_index.remove(&key);
         }
     }
 
@@ -95,6 +113,10 @@ impl Chunks {
             .map(|chunk| chunk.entry)
             .chain([self.uncleaned]);
         let are_kept = cut.is_none_or(|cut| entries.all(|entry| entry > cut.index));
-        Invariant::Chunks.require(are_kept && edges.chain([self.uncleaned]).is_sorted(), &[])
+        let is_indexed = self.by_entry == Self::new(0, self.by_last_index.clone()).by_entry;
+        Invariant::Chunks.require(
+            are_kept && is_indexed && edges.chain([self.uncleaned]).is_sorted(),
+            &[],
+        )
     }
 }

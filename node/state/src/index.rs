@@ -53,6 +53,12 @@ impl Index {
         self.segments.range(first..)
     }
 
+    /// Returns the replicated clock at the end of the last sealed segment before the entry `log_index`.
+    pub fn clock_before(&self, log_index: u64) -> Option<u64> {
+        let count = self.segments.partition_point(|meta| meta.last.index < log_index);
+        Some(self.segments[count.checked_sub(1)?].clock_ms)
+    }
+
     /// Returns the first log index of the growing segment.
     pub fn sealed_end(&self) -> u64 {
         self.growing.first_index

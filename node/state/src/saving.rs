@@ -107,10 +107,7 @@ impl State {
                 copied_bytes: checkpoint.copied_bytes,
                 policy: checkpoint.policy,
                 max_ended_jobs: checkpoint.max_ended_jobs,
-                chunks: Chunks {
-                    uncleaned,
-                    by_last_index: sum.chunks,
-                },
+                chunks: Chunks::new(uncleaned, sum.chunks),
                 ages: sum.ages,
                 walk: None,
             },

@@ -48,6 +48,13 @@ impl Locators {
         self.current.subscribe()
     }
 
+    /// Stops using the intact blocks of damaged locators, because their open files keep their disk space.
+    pub(crate) fn close_damaged(&self) {
+        if !self.current().damaged.is_empty() {
+            self.edit(|set| set.damaged.clear());
+        }
+    }
+
     fn edit<T>(&self, change: impl FnOnce(&mut LocatorSet) -> T) -> T {
         let mut result = None;
         // Keep the old set until the lock is released. Dropping it can close a deleted file, which takes long.

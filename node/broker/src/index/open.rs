@@ -85,6 +85,7 @@ pub(crate) fn open(
         max_spare_bytes: MAX_SPARE_BYTES,
         is_cut_lost: AtomicBool::new(false),
         repaired: Mutex::default(),
+        failed_repair: Mutex::default(),
         damage_found: tokio::sync::Notify::new(),
         held_bytes: 0.into(),
         expected_bytes: tokio::sync::watch::Sender::new(0),

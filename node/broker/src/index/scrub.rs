@@ -8,13 +8,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_folder::atomic_file::error_with_path;
+use wiber_folder::atomic_file::{error_with_path, is_disk_full};
 
 use super::{
     Index,
     cut_file::{PART_BYTES, SPARE_FILE_NAME},
     file::Header,
-    segment_file_name,
+    is_lost_snapshot, needs_rebuild, segment_file_name,
 };
 
 impl Index {
@@ -113,6 +113,22 @@ impl Index {
     pub(super) fn record_repair(&self, path: PathBuf, source: &'static str) {
         self.repaired.lock().push((path, source));
         self.damage_found.notify_one();
+    }
+
+    /// Notes the error of a repair, if it means that the disk has failed.
+    pub(super) fn note_failed_repair(&self, error: &io::Error) {
+        if !(needs_rebuild(error)
+            || is_disk_full(error)
+            || is_lost_snapshot(error)
+            || wiber_storage::is_damage(error))
+        {
+            *self.failed_repair.lock() = Some(error.to_string());
+            self.damage_found.notify_one();
+        }
+    }
+
+    pub(crate) fn take_failed_repair(&self) -> Option<String> {
+        self.failed_repair.lock().take()
     }
 
     /// Returns the files that were repaired since the last call, each with the source of the intact data.

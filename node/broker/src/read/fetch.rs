@@ -218,24 +218,23 @@ impl Replica {
                 (read, page) = cold.await?;
             }
             drop(turn.take());
-            if let Some(entries) = page
-                .unlocated
-                .take()
-                .filter(|_| page.is_next_stored(&self.state.read()))
-            {
-                let deadline = *deadline.get_or_insert_with(|| Instant::now() + SNAPSHOT_TIMEOUT);
-                if Instant::now() < deadline && Box::pin(self.await_locators(entries, deadline)).await {
-                    continue;
-                }
-                return Err(FetchError::Incomplete);
-            }
-            if read.is_ok() && page.unread.next_offset() == next {
+            let searched = page.unlocated.take();
+            if page.unread.next_offset() == next {
+                // The record may have been deleted and cut since it was selected.
                 if !page.is_next_stored(&self.state.read()) {
                     break;
                 }
-                let text =
-                    format!("offset {next} of {topic} is missing from the log, although it was not deleted");
-                read = Err(io::Error::new(io::ErrorKind::NotFound, text));
+                if let Some(searched) = searched {
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + SNAPSHOT_TIMEOUT);
+                    if Box::pin(self.await_other_locators(searched, deadline)).await {
+                        continue;
+                    }
+                    return Err(FetchError::Incomplete);
+                }
+                let text = || {
+                    format!("offset {next} of {topic} is missing from the log, although it was not deleted")
+                };
+                read = read.and_then(|()| Err(io::Error::new(io::ErrorKind::NotFound, text())));
             }
             match read {
                 Err(error) if on_damage == OnDamage::Fail && !self.may_be_cut(first_index, &error) => {

@@ -124,6 +124,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             replica.cleaner.obstacle.lock().take();
             continue;
         };
+        if !replica.log_format.has_applied_own_term(term) {
+            continue;
+        }
         let Some(situation) = SurveyInputs::from_replica(&replica).filter(|now| Some(*now) != clean_in)
         else {
             replica.cleaner.obstacle.lock().take();
@@ -160,8 +163,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let began = Instant::now();
         let (unerased, pressure) = (replica.running_erasure_end(), members::pressure(replica));
         let snapshot_bytes = replica.state.read().delta_bytes();
-        let is_exact = pressure.is_high || pressure.is_starved || pressure.cut.is_some();
-        let max_live_bytes = if is_exact {
+        let is_urgent = pressure.is_high || pressure.is_starved || pressure.cut.is_some();
+        let max_live_bytes = if is_urgent {
             Some(u64::MAX)
         } else {
             let dead_bytes = replica.state.read().usage().dead_bytes;
@@ -171,7 +174,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
             replica,
             Scope {
                 max_live_bytes,
-                is_exact,
+                is_urgent,
             },
         )
         .await?;

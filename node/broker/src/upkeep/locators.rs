@@ -14,7 +14,7 @@ use wiber_folder::atomic_file::is_disk_full;
 use self::plan::{Candidate, Planner};
 pub(crate) use self::scan::locate;
 use crate::{
-    index::{Destination, Locator, Merge},
+    index::{Destination, Locator, LocatorSet, Merge},
     platform::runtime,
     replica::Replica,
 };
@@ -28,6 +28,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// segment's size. One scan reads about 1/`MAX_SCAN_SHARE` of that size at most.
 const MIN_SCAN_SHARE: u64 = 128;
 const MAX_SCAN_SHARE: u64 = 8;
+/// While the disk has no room for them, locators take at most this much memory. The scans then pause, and reads of
+/// records without a locator fail.
+const MAX_MEMORY_BYTES: u64 = 512 << 20;
 
 impl Replica {
     /// Waits until `entries` have locators, or until the deadline. Returns false at the deadline.
@@ -48,6 +51,19 @@ impl Replica {
             // The entries may not be flushed yet, so ask again soon.
             drop(timeout_at(deadline.min(Instant::now() + BUSY_PERIOD), changes.changed()).await);
         }
+    }
+
+    /// Has the missing locators made, and waits until the node has others than `known`. Returns false at the deadline.
+    pub(crate) async fn await_other_locators(&self, known: Arc<LocatorSet>, deadline: Instant) -> bool {
+        let mut changes = self.index.locators.watch();
+        let is_known = Arc::ptr_eq(&known, &changes.borrow_and_update());
+        drop(known);
+        self.index.locators.wanted.notify_one();
+        if is_known {
+            // The entries may not be flushed yet, so the caller should ask again soon.
+            drop(timeout(BUSY_PERIOD, changes.changed()).await);
+        }
+        Instant::now() < deadline
     }
 
     /// Returns whether all sealed index segments have locators.
@@ -123,6 +139,11 @@ pub(crate) async fn run_scans(replica: Arc<Replica>) {
 fn next_entries(replica: &Replica, unreadable: &[Range<u64>], is_wanted: bool) -> Option<Range<u64>> {
     let log = replica.log.log();
     let flushed = log.flushed_index()?;
+    let locators = replica.index.locators.current();
+    let in_memory = locators.intact.iter().filter(|locator| locator.path.is_none());
+    if in_memory.map(|locator| locator.size_bytes()).sum::<u64>() > MAX_MEMORY_BYTES {
+        return None;
+    }
     let state = replica.state.read();
     let end = state.applied?.index.min(flushed) + 1;
     let sealed_end = state.index.sealed_end();
@@ -132,14 +153,7 @@ fn next_entries(replica: &Replica, unreadable: &[Range<u64>], is_wanted: bool) -
             .segment_at(index)
             .map_or(sealed_end, |meta| meta.first_index)
     };
-    for mut gap in (replica
-        .index
-        .locators
-        .current()
-        .gaps(state.index.first_index()..end)
-        .into_iter())
-    .rev()
-    {
+    for mut gap in locators.gaps(state.index.first_index()..end).into_iter().rev() {
         while !gap.is_empty() {
             let mut entries = gap.start.max(first_of_segment(gap.end - 1))..gap.end;
             gap.end = entries.start;
@@ -202,6 +216,9 @@ async fn tidy_memory(replica: &Replica, failures: &mut Failures) {
     loop {
         let (locators, planner) = planner(replica);
         let to_save = planner.next_to_save().map(|inputs| &locators[inputs]);
+        if to_save.is_some_and(|inputs| !has_room(replica, inputs)) {
+            replica.index.locators.close_damaged();
+        }
         let merged = match to_save.filter(|inputs| !failures.is_recent() && has_room(replica, inputs)) {
             Some(inputs) => merge(replica, inputs, Destination::Disk).await,
             None if let Some(inputs) = planner.next_to_merge(false) => {

@@ -16,7 +16,7 @@ use wiber_protocol::{
     rpc::{Request, Response},
     upkeep::{HISTORY_FORMAT, SpanSplit, Upkeep},
 };
-use wiber_state::{State, mutant};
+use wiber_state::{State, Topic, mutant};
 
 use self::split::{Clocks, SplitRule};
 use crate::{
@@ -162,16 +162,16 @@ async fn next_splits(replica: &Replica, term: u64) -> Option<Vec<SpanSplit>> {
         .filter(|splits| !splits.is_empty())
 }
 
-/// Plans the split of a topic's oldest span. Returns `None` if that is not merged any more, or has no locator yet. Blocks.
+/// Plans the split of a topic's oldest span. Returns `None` if that loses records meanwhile, or has no locator yet. Blocks.
 fn plan_split(reader: &LiveReader, name: Arc<str>, clocks: Clocks) -> Option<SpanSplit> {
     let state = reader.state.read();
     let topic = state.topics.get(&name)?;
-    let rule = SplitRule::new(&state, topic, clocks)?;
+    let span = topic.merged_oldest_span()?;
     let created_index = topic.created_index;
     let mut wanted = WantedRows {
         topic: TopicKey::new(&name, created_index),
         addresses: created_index..topic.last_log_index + 1,
-        offsets: rule.span.first..rule.span.end(),
+        offsets: span.first..span.end(),
         likely_entry: created_index,
         limit: usize::MAX,
     };
@@ -189,9 +189,17 @@ fn plan_split(reader: &LiveReader, name: Arc<str>, clocks: Clocks) -> Option<Spa
             rows.push(row.clone());
         }
     }
+    let state = reader.state.read();
+    let is_unchanged = |topic: &&Topic| {
+        topic.created_index == created_index
+            && topic
+                .merged_oldest_span()
+                .is_some_and(|now| now.first == span.first && now.end() >= span.end())
+    };
+    let parts = SplitRule::new(&state, state.topics.get(&name).filter(is_unchanged)?, clocks)?.parts(&rows);
     Some(SpanSplit {
         topic: name,
         created_index,
-        parts: rule.parts(&rows),
+        parts,
     })
 }

@@ -15,7 +15,7 @@ use crate::{
     weight::{proportional_bytes, weight},
 };
 
-/// Returns how many chunks or delayed records one step of a survey visits. The limit keeps the state's lock from being
+/// Returns how many delayed records one step of a survey visits. The limit keeps the state's lock from being
 /// held long.
 fn step_size() -> usize {
     if crate::mutant::has_tiny_steps() { 3 } else { 1_024 }
@@ -67,7 +67,6 @@ pub struct LiveWeight {
 
 /// The progress of a survey.
 enum SurveyPosition {
-    Chunk { address: u64 },
     Delayed(DueTime, Origin),
     Done,
 }
@@ -94,39 +93,23 @@ impl UsageSurvey {
     pub fn new(state: &State) -> Self {
         let segments = state.index.segments().map(|meta| SurveyedSegment {
             meta: meta.clone(),
-            has_chunks: false,
+            has_chunks: state.upkeep.chunks.has_any_in(meta.first_index..=meta.last.index),
             delayed_weight: 0,
         });
         Self {
             segments: segments.collect(),
             uncleaned: state.upkeep.chunks.uncleaned,
-            next: SurveyPosition::Chunk { address: 0 },
+            next: SurveyPosition::Delayed(DueTime::ClockMs(0), Origin::default()),
         }
     }
 
     /// Does the next step. Returns false when the survey is complete.
     pub fn step(&mut self, state: &State) -> bool {
         self.next = match self.next {
-            SurveyPosition::Chunk { address } => self.visit_chunks(state, address),
             SurveyPosition::Delayed(due, origin) => self.visit_delayed(state, due, origin),
             SurveyPosition::Done => return false,
         };
         true
-    }
-
-    fn visit_chunks(&mut self, state: &State, address: u64) -> SurveyPosition {
-        let mut chunks = state.upkeep.chunks.chunks_from(address);
-        for chunk in chunks.by_ref().take(step_size()) {
-            if let Some(segment) = self.segment_at(chunk.entry) {
-                segment.has_chunks = true;
-            }
-        }
-        match chunks.next() {
-            Some(next) => SurveyPosition::Chunk {
-                address: next.first_index,
-            },
-            None => SurveyPosition::Delayed(DueTime::ClockMs(0), Origin::default()),
-        }
     }
 
     fn visit_delayed(&mut self, state: &State, due: DueTime, origin: Origin) -> SurveyPosition {

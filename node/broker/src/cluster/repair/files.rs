@@ -61,6 +61,13 @@ impl FileRepairer {
             };
             let is_due = timeout(pause, index.await_damage()).await.is_err();
             self.report_index_repairs();
+            if let Some(error) = index.take_failed_repair() {
+                drop(
+                    self.fatal
+                        .send(format!("cannot repair a damaged file: {error}"))
+                        .await,
+                );
+            }
             let mut parts =
                 std::collections::BTreeSet::from_iter(index.is_cut_lost().then_some(ScrubTarget::Cut));
             if is_due {

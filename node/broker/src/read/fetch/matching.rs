@@ -99,10 +99,13 @@ impl Replica {
         let entries = {
             let state = self.state.read();
             let start = from.max(state.index.first_index());
-            let gaps = locators.gaps(start..state.index.sealed_end());
-            let end = gaps.first().map_or(state.index.sealed_end(), |gap| gap.start);
-            // The records from before the cut have copies before the entry that ordered it.
-            if start >= end || from < start && Some(end) <= state.upkeep.cut_entry {
+            let gaps = locators.gaps(start..state.next_index());
+            let end = gaps.first().map_or(state.next_index(), |gap| gap.start);
+            let lacks_copies = from < start && state.upkeep.chunks.has_any_in(end..=u64::MAX);
+            // After a restart, a locator can lack the records that entries beyond the state have moved or deleted.
+            let is_ahead =
+                (locators.intact.iter()).any(|locator| Some(locator.coverage.applied) > state.applied);
+            if start >= end || lacks_copies || is_ahead || state.has_many_candidates(pattern) {
                 return Ok(from);
             }
             start..end

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     applied::outlines::{EntryCache, Key},
-    index::Index,
+    index::{Index, LocatorSet},
     read::live::LiveReader,
 };
 
@@ -47,8 +47,8 @@ pub(super) struct Page {
     pub collector: Option<Box<MatchCollector>>,
     /// Set if the page may read single records. `None` if it must read whole entries, for example in a text search.
     pub index: Option<Arc<Index>>,
-    /// Set if the next record lies somewhere in these entries, which have no locator yet.
-    pub unlocated: Option<Range<u64>>,
+    /// Set if these locators lack the next record, and later ones may have it.
+    pub unlocated: Option<Arc<LocatorSet>>,
 }
 
 impl Page {

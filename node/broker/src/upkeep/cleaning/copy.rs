@@ -58,7 +58,9 @@ impl CleaningRound {
     fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
         let places: Vec<_> = {
             let state = self.reader.state.read();
-            let places = state.upkeep.chunks.chunks_from(self.next_address);
+            let chunks = &state.upkeep.chunks;
+            let has_any = chunks.has_any_in(0..=self.last_index);
+            let places = chunks.chunks_from(if has_any { self.next_address } else { u64::MAX });
             places
                 .skip_while(|place| place.entry > self.last_index)
                 .take(READS_PER_CHUNK)

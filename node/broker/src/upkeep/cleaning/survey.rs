@@ -22,14 +22,16 @@ const ROWS_PER_LOCK: usize = 256;
 const LOCKS_PER_STEP: usize = 256;
 /// A locator below this size is read again after any deletion.
 const SMALL_BYTES: u64 = 256 << 10;
+/// While a disk is nearly full, a larger one is read again after 1/`URGENT_SHARE` of its size has been deleted.
+const URGENT_SHARE: u64 = 64;
 
 /// How thorough a survey must be.
 #[derive(Clone, Copy)]
 pub(super) struct Scope {
     /// The survey stops after a prefix of the log with this many live bytes. With `None`, it reads no locator.
     pub max_live_bytes: Option<u64>,
-    /// Whether to read a locator again after any deletion.
-    pub is_exact: bool,
+    /// Whether a disk is nearly full.
+    pub is_urgent: bool,
 }
 
 /// Returns the last log index and the usage of each sealed segment, oldest first. It never takes a live record for dead.
@@ -70,16 +72,26 @@ pub(super) async fn survey(replica: &Replica, scope: Scope) -> io::Result<Vec<(u
     Ok(survey.finish(|meta| measured(&locators, meta)))
 }
 
+/// Returns whether `locator` must be read, and can be.
 fn is_outdated(locator: &Locator, state: &State, scope: Scope) -> bool {
+    // After a restart, the state can be behind a locator. The records that it has not applied yet would count as dead.
+    if state.applied < Some(locator.coverage.applied) {
+        return false;
+    }
     let Some(surveyed) = &*locator.surveyed.lock() else {
         return true;
     };
     let mut changes = state.topics.deleted_weight().abs_diff(surveyed.deleted_weight);
-    let is_cheap = scope.is_exact || locator.size_bytes() < SMALL_BYTES;
-    if is_cheap || locator.coverage.has_copies {
+    let is_cheap = locator.size_bytes() < SMALL_BYTES;
+    if is_cheap || scope.is_urgent || locator.coverage.has_copies {
         changes += state.upkeep.copied_bytes.abs_diff(surveyed.copied_bytes);
     }
-    changes >= if is_cheap { 1 } else { locator.size_bytes() }
+    let min_changes = match scope {
+        _ if is_cheap => 1,
+        Scope { is_urgent: true, .. } => locator.size_bytes() / URGENT_SHARE,
+        _ => locator.size_bytes(),
+    };
+    changes >= min_changes
 }
 
 /// Returns what was live in an index segment, if all its entries have a surveyed locator.

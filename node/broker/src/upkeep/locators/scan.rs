@@ -197,6 +197,22 @@ impl Scan<'_> {
         records: &[Undecoded],
         copies: &[CopyPlace],
     ) -> io::Result<()> {
+        // Skip a chunk that `apply` has refused as outdated, or that a later one has replaced.
+        let chunk_of = |copy: &CopyPlace| {
+            self.reader
+                .state
+                .read()
+                .upkeep
+                .chunks
+                .chunk_covering(copy.origin.log_index)
+        };
+        if copies
+            .first()
+            .and_then(chunk_of)
+            .is_none_or(|chunk| chunk.entry != placed.place.index)
+        {
+            return Ok(());
+        }
         self.has_copies = true;
         let mut topics = vec![None; placed.batch.names().len()];
         for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {

@@ -1,7 +1,7 @@
 //! Divides a merged span into the parts that its topic's limits, or the cluster's retention, delete one after the other.
 //!
-//! The log does not keep the replicated clock of a record that cleaning has copied. So a record's age comes from its
-//! timestamp.
+//! The state has forgotten when the records were stored, so their ages come from their timestamps. A record is never taken
+//! for older than its index segment, while the log still has that segment.
 
 use wiber_protocol::upkeep::SpanPart;
 use wiber_state::{Span, SpanSteps, State, Topic};
@@ -29,20 +29,21 @@ enum Deleter {
         expired_ms: Option<u64>,
         excess_bytes: u64,
     },
-    /// The last log index of each of retention's steps that is not deleted yet, and of the newest deleted one.
-    Retention { step_ends: Vec<u64> },
+    Retention,
 }
 
-pub(super) struct SplitRule {
-    pub span: Span,
+pub(super) struct SplitRule<'a> {
+    state: &'a State,
+    topic: &'a Topic,
+    span: Span,
     /// `clock_ms` is by the topic's clock.
     now: Clocks,
     deleter: Deleter,
 }
 
-impl SplitRule {
+impl<'a> SplitRule<'a> {
     /// Returns `None` if the topic's oldest span is not merged.
-    pub(super) fn new(state: &State, topic: &Topic, clocks: Clocks) -> Option<Self> {
+    pub(super) fn new(state: &'a State, topic: &'a Topic, clocks: Clocks) -> Option<Self> {
         let span = topic.merged_oldest_span()?;
         let clock_ms = state.topic_clock_ms(topic, clocks.clock_ms);
         let deleter = if let Some(settings) = topic.settings() {
@@ -54,12 +55,11 @@ impl SplitRule {
                     .map_or(0, |max| topic.bytes().saturating_sub(max)),
             }
         } else {
-            let steps = state.upkeep.ages.expired.iter().chain(&state.upkeep.ages.kept);
-            Deleter::Retention {
-                step_ends: steps.map(|step| step.last_index).collect(),
-            }
+            Deleter::Retention
         };
         Some(Self {
+            state,
+            topic,
             span,
             now: Clocks { clock_ms, ..clocks },
             deleter,
@@ -96,7 +96,7 @@ impl SplitRule {
     fn max_parts(&self) -> usize {
         match self.deleter {
             Deleter::OwnLimits { .. } => MAX_PARTS,
-            Deleter::Retention { .. } => MAX_RETAINED_PARTS,
+            Deleter::Retention => MAX_RETAINED_PARTS,
         }
     }
 
@@ -108,11 +108,13 @@ impl SplitRule {
         let before =
             |clock_ms: u64, time_ms: i64| clock_ms.saturating_add_signed(row.time_ms.saturating_sub(time_ms));
         let clock_ms = before(self.span.clock_ms, newest_ms).max(before(self.now.clock_ms, self.now.time_ms));
+        let earliest_ms = self.state.index.clock_before(row.placed.address);
+        let earliest_ms = earliest_ms.map_or(0, |ms| self.state.topic_clock_ms(self.topic, ms));
         Span {
             first,
             count: narrow(count),
             bytes: narrow(row.placed.bytes * count / row.placed.count),
-            clock_ms: clock_ms.min(self.span.clock_ms),
+            clock_ms: clock_ms.max(earliest_ms).min(self.span.clock_ms),
             segment: row.placed.address,
             is_merged: false,
         }
@@ -129,8 +131,12 @@ impl SplitRule {
                 let is_due = Some(next.clock_ms) <= *expired_ms || (1..=*excess_bytes).contains(&total_bytes);
                 is_due || steps.allow_joining(part, next)
             }
-            Deleter::Retention { step_ends } => {
-                let step = |span: Span| step_ends.partition_point(|end| *end < span.segment);
+            Deleter::Retention => {
+                let ages = &self.state.upkeep.ages;
+                let step = |span: Span| {
+                    let is_expired = ages.expired.is_some_and(|step| span.segment <= step.last_index);
+                    (!is_expired).then(|| ages.kept.partition_point(|step| step.last_index < span.segment))
+                };
                 step(part) == step(next)
             }
         }

@@ -57,7 +57,8 @@ impl State {
         Some(topics.into_iter().map(count).sum())
     }
 
-    pub(super) fn has_many_candidates(&self, pattern: &Pattern) -> bool {
+    /// Returns whether more topics could match `pattern` than a lookup may visit.
+    pub fn has_many_candidates(&self, pattern: &Pattern) -> bool {
         self.topics.candidates(pattern).nth(MAX_CANDIDATES).is_some()
     }
 

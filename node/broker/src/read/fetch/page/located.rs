@@ -1,7 +1,7 @@
 //! Adds records to a page by the locators (`index/locators.rs`). Where they know a record's own bytes, only those are read
 //! and checked.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{ids::LogId, record::Undecoded};
@@ -52,7 +52,7 @@ impl Page {
             return Ok(());
         }
         let Some(row) = rows.containing(self.unread.next_offset()) else {
-            return self.add_unlocated(reader, &locators);
+            return self.add_unlocated(reader, locators);
         };
         let chunk = reader
             .state
@@ -116,8 +116,8 @@ impl Page {
         Ok(positions)
     }
 
-    /// Searches the entries that have no locator for the next record. Sets [`Page::unlocated`] if the reader must wait.
-    fn add_unlocated(&mut self, reader: &LiveReader, locators: &LocatorSet) -> io::Result<()> {
+    /// Searches the entries that have no locator for the next record. Sets [`Page::unlocated`] in case that fails.
+    fn add_unlocated(&mut self, reader: &LiveReader, locators: Arc<LocatorSet>) -> io::Result<()> {
         let (gaps, segments) = {
             let state = reader.state.read();
             let first_index = state
@@ -149,12 +149,9 @@ impl Page {
                 break;
             }
         }
-        if self.unread.next_offset() == next {
-            self.unlocated = gaps
-                .first()
-                .zip(gaps.last())
-                .map(|(first, last)| first.start..last.end);
-        }
+        let may_be_located_later =
+            !gaps.is_empty() || !Arc::ptr_eq(&locators, &reader.index.locators.current());
+        self.unlocated = may_be_located_later.then_some(locators);
         Ok(())
     }
 
