@@ -179,3 +179,36 @@ impl LocatorSurvey {
         Some(self)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::ids::LogId;
+    use wiber_state::Change;
+
+    use super::*;
+    use crate::index::Coverage;
+
+    #[test]
+    fn a_locator_is_not_surveyed_before_the_state_has_reached_it() {
+        let at = |index| LogId { term: 1, index };
+        let coverage = Coverage {
+            first_index: 0,
+            last_index: 1,
+            last_position: 0,
+            log_hash: 0,
+            applied: at(1),
+            log_bytes: 0,
+            has_copies: false,
+        };
+        let locator = Locator::in_memory(&coverage, []);
+        let scope = Scope {
+            max_live_bytes: Some(u64::MAX),
+            is_urgent: true,
+        };
+        let mut state = State::default();
+        state.apply(at(0), 0, &Change::Nothing);
+        assert!(!is_outdated(&locator, &state, scope));
+        state.apply(at(1), 0, &Change::Nothing);
+        assert!(is_outdated(&locator, &state, scope));
+    }
+}

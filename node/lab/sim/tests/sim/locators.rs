@@ -25,7 +25,7 @@ struct Case<'a> {
 }
 
 /// Sends `commands` to the first node, and returns all lines received until `count` answers are complete.
-async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String> {
+pub(crate) async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String> {
     let (mut wire, mut lines) = (
         Wire::connect(cluster, 0).expect("a node that listens"),
         Vec::new(),
@@ -54,7 +54,7 @@ async fn read_all(cluster: &Cluster) -> (Vec<Vec<String>>, u64) {
     (topics, costs[TOPICS / 2])
 }
 
-fn leader(cluster: &Cluster) -> std::sync::Arc<wiber_broker::Replica> {
+pub(crate) fn leader(cluster: &Cluster) -> std::sync::Arc<wiber_broker::Replica> {
     let host = cluster.hosts.iter().find(|host| host.leads());
     host.and_then(|host| host.replica()).expect("a leader")
 }
