@@ -51,6 +51,13 @@ impl Catalog {
         })
     }
 
+    /// Returns the oldest entry in the files of `base`, at which the cluster's log began with `first_index`. The first
+    /// piece after a full base can begin even earlier, if the backup lagged behind a cut.
+    pub(super) fn oldest_entry(&self, base: Base, first_index: u64) -> u64 {
+        let first_piece = self.chain(base).next();
+        first_piece.map_or(first_index, |piece| piece.first.min(first_index))
+    }
+
     /// Returns the entries up to `last` that a thin base takes from pieces, but that none of its pieces has. For a full
     /// base, returns none.
     pub(super) fn missing_entries(&self, base: Base, last: u64) -> Vec<RangeInclusive<u64>> {
@@ -160,6 +167,14 @@ mod tests {
         let ranges = catalog.ranges();
         let ranges: Vec<_> = ranges.iter().map(|of| (of.first.index, of.last.index)).collect();
         assert_eq!(ranges, [(10, 20), (40, 45)]);
+    }
+
+    #[test]
+    fn a_piece_that_spans_a_full_base_can_have_entries_from_before_its_cut() {
+        let lagged = catalog(&[full(10)], &[(3, 12), (13, 20)]);
+        assert_eq!(lagged.oldest_entry(full(10), 8), 3);
+        let timely = catalog(&[full(10)], &[(3, 10), (11, 20)]);
+        assert_eq!(timely.oldest_entry(full(10), 8), 8);
     }
 
     #[test]

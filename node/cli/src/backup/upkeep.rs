@@ -124,7 +124,8 @@ impl Follower<'_> {
             }
             Err(error) => return Err(error),
         };
-        let is_cut = self.fetch(&mut 0, first_index.saturating_sub(1), None)?.is_none();
+        let oldest = self.progress.lock().catalog.oldest_entry(base, first_index);
+        let is_cut = self.fetch(&mut 0, oldest.saturating_sub(1), None)?.is_none();
         if !is_cut {
             self.progress.lock().uncut_at = at;
         }
