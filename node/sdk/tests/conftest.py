@@ -49,7 +49,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
         program.process.wait()
 
 
-@pytest.fixture(params=[7, 4], ids=lambda number: f"format {number}")
+@pytest.fixture(params=[8, 4], ids=lambda number: f"format {number}")
 def log_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
     """Sets the log format of the nodes that later fixtures start."""
     monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", str(request.param))

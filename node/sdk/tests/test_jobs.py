@@ -20,7 +20,7 @@ def cluster(log_format: int, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> N
     return nodes
 
 
-only_new = pytest.mark.parametrize("log_format", [7], indirect=True)
+only_new = pytest.mark.parametrize("log_format", [8], indirect=True)
 pytestmark = pytest.mark.usefixtures("cluster")
 
 

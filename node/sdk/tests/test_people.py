@@ -154,7 +154,7 @@ def test_random_secrets_need_no_mark() -> None:
         wiber.user_token("ada", "\n".join("".join(source.choices(alphabet, k=50)) for _ in range(1_000)))
 
 
-def started(node: Nodes, log_format: int = 7) -> wiber.Chat:
+def started(node: Nodes, log_format: int = 8) -> wiber.Chat:
     node.start()
     wait_for("the log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= log_format)
     return wiber.Chat(client=wiber.Client(node.addresses, timeout=PATIENCE))
