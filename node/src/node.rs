@@ -50,11 +50,8 @@ pub(crate) async fn run(
         metrics_without_conversations,
     } = serving;
     let (access, host) = (settings.access.clone(), settings.own.listen_host().to_owned());
-    let host_names = [
-        &[settings.own.spec().host, settings.own.host.clone()],
-        &settings.file.aliases[..],
-    ]
-    .concat();
+    let mut host_names = vec![settings.own.spec().host, settings.own.host.clone()];
+    host_names.extend_from_slice(&settings.file.aliases);
     start.machine.probes = Some(wrap_probe_socket(
         UdpProbes::new(ports.time, &host)?,
         &access,

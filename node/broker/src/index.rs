@@ -53,7 +53,7 @@ use wiber_folder::{
 };
 use wiber_state::{Packer, SealedSegment, SegmentContents, SegmentTables, StateLimits, Tables};
 
-use self::{cache::SegmentCache, full_checkpoint::StartCost};
+use self::{cache::SegmentCache, full_checkpoint::StartCost, sum::OnDamage};
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
 const CACHED_SEGMENTS: usize = 8;
@@ -81,6 +81,8 @@ pub(crate) struct Index {
     /// The log that damaged segments are rebuilt from.
     log: Log,
     writing: Mutex<SnapshotOnDisk>,
+    /// Lets readers repair one segment at a time, because a repair needs much memory. Locked before `writing`.
+    repairing: Mutex<()>,
     /// The number of bytes that should be reserved on disk for the next snapshot.
     expected_bytes: watch::Sender<u64>,
     /// The number of bytes that are actually reserved on disk for the next snapshot.
@@ -167,7 +169,7 @@ impl Index {
     ) -> io::Result<()> {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
-            let sum = self.sum_segments(at.index + 1, unsaved)?;
+            let sum = self.sum_before(at.index + 1, unsaved, OnDamage::Rebuild)?;
             let snapshot = sum
                 .saved
                 .into_cut(Vec::new(), cut_entry)
@@ -176,8 +178,8 @@ impl Index {
                 .encode_without_ids(self.limits.window.ids)
                 .map_err(invalid_data_error)?;
             drop(snapshot);
-            let encoded = encoder.finish(&self.ids_after(&sum.segments, unsaved)?);
-            self.write_cut(&mut written, encoded)?;
+            let bytes = encoder.finish(&self.ids_after(&sum.segments, unsaved, OnDamage::Rebuild)?);
+            self.write_cut(&mut written, bytes)?;
         }
         self.cut_locators(at.index + 1)?;
         self.delete_segments(at.index)?;
@@ -227,13 +229,14 @@ impl Index {
     ) -> io::Result<T> {
         match self.read_segment(segment, &read) {
             Err(error) if needs_rebuild(&error) => {
-                let written = self.writing.lock();
-                if written.cut.is_some_and(|cut| segment <= cut) {
+                let check = || self.read_segment(segment, &read).map(drop);
+                let rebuilt = self.rebuild_beside_writes(segment, check);
+                if !rebuilt.inspect_err(|error| self.note_failed_repair(error))? {
                     return Err(not_found(format!(
                         "retention deleted the index segment that begins at entry {segment}"
                     )));
                 }
-                (self.read_or_rebuild(segment, read)).inspect_err(|error| self.note_failed_repair(error))
+                self.read_segment(segment, read)
             }
             other => other,
         }

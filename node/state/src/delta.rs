@@ -23,8 +23,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    ChunkPlace, Consumer, DelayedEntry, DueTime, Key, LeaderTask, LeaderTaskName, LeaderTasks, RetentionStep,
-    RetentionSteps, ScheduleState, SegmentRange, Topic, consumers,
+    ChunkPlace, Consumer, DelayedEntry, DueTime, Key, LeaderTask, LeaderTaskName, LeaderTasks, ListedTopic,
+    RetentionStep, RetentionSteps, ScheduleState, Topic, consumers,
     delayed::DelayedKey,
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
@@ -84,18 +84,23 @@ impl Delta {
     }
 
     /// Returns where each topic's records are in the delta's own index segment, sorted by name.
-    pub fn ranges(&self) -> Result<Arc<[(Arc<str>, SegmentRange)]>, DecodeError> {
+    pub fn listed_topics(&self) -> Result<Arc<[ListedTopic]>, DecodeError> {
         let mut reader = Reader::new(self.topics.clone());
-        let mut ranges = Vec::new();
+        let mut listed = Vec::new();
         while reader.remaining() > 0 {
             let name: Arc<str> = reader.get("topic name")?;
+            let mut topic = Topic::new(0);
             if reader.flag("topic is known")?
-                && let Some(range) = Topic::new(0).read_changes(&mut reader)?
+                && let Some(range) = topic.read_changes(&mut reader)?
             {
-                ranges.push((name, range));
+                listed.push(ListedTopic {
+                    name,
+                    range,
+                    last_offset: topic.high_watermark,
+                });
             }
         }
-        Ok(ranges.into())
+        Ok(listed.into())
     }
 
     /// Writes the delta for a checkpoint in this log format.
@@ -239,6 +244,8 @@ pub enum SumPurpose {
     Snapshot,
 }
 
+type NamedTopic = (Arc<str>, Box<Topic>);
+
 /// Accumulates several deltas, each with one index segment's changes to the state.
 #[derive(Default)]
 pub(super) struct DeltaSum {
@@ -334,7 +341,7 @@ impl DeltaSum {
     }
 
     /// Removes and returns the next topic in the order of names, with the changes of all deltas applied.
-    pub(super) fn next_topic(&mut self) -> Result<Option<(Arc<str>, Box<Topic>)>, DecodeError> {
+    pub(super) fn next_topic(&mut self) -> Result<Option<NamedTopic>, DecodeError> {
         let mut found = self.decoded.pop_first();
         let mut known: Option<Box<Topic>> = None;
         while found.is_none()

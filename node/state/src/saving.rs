@@ -200,7 +200,7 @@ impl State {
             },
             contents: SegmentContents {
                 tables: grown.tables(topics.runs.into_iter()),
-                ranges: topics.ranges.into(),
+                topics: topics.listed.into(),
             },
             ids,
             bytes_after_checkpoint: self.bytes_after_checkpoint(),

@@ -226,7 +226,7 @@ impl Header {
         };
         Ok(SegmentContents {
             tables: self.tables(file)?,
-            ranges: delta.ranges()?,
+            topics: delta.listed_topics()?,
         })
     }
 

@@ -20,7 +20,7 @@ use super::{
     Damage, Index, SegmentCache, SnapshotOnDisk,
     cut_file::{MAX_SPARE_BYTES, remove},
     file, invalid_data_error, is_lost_snapshot, locators, segment_file_name,
-    sum::Sum,
+    sum::{OnDamage, Sum},
 };
 
 /// The opened index and the restored state.
@@ -94,6 +94,7 @@ pub(crate) fn open(
         is_snapshot_refused: AtomicBool::new(false),
         cached_tables: SegmentCache::new(),
         cached_contents: SegmentCache::new(),
+        repairing: Mutex::default(),
         start_cost: Mutex::default(),
         locators: locators::Locators::default(),
     };
@@ -188,7 +189,7 @@ impl Index {
             useless.push(first);
         }
         self.remove(useless.into_iter())?;
-        let ids = self.ids_after(&sum.segments, &[])?;
+        let ids = self.ids_after(&sum.segments, &[], OnDamage::Rebuild)?;
         (sum.saved.into_state(self.limits, ids, sum.segments)).map_err(invalid_data_error)
     }
 

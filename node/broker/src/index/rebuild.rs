@@ -12,7 +12,7 @@ use wiber_protocol::{
 use wiber_state::{Change, IndexFileJob, Packer, SealedSegment, State, Topic};
 use wiber_storage::Log;
 
-use super::{Index, invalid_data_error, not_found, segment_file_name};
+use super::{Index, invalid_data_error, not_found, segment_file_name, sum::OnDamage};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -60,26 +60,65 @@ impl Index {
     /// rebuilds them first. Blocks the thread. The caller must hold the lock `writing`.
     pub(super) fn rebuild(&self, first: u64, damage: &io::Error) -> io::Result<()> {
         tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
+        self.store_rebuilt(&*self.replay_segment(first, OnDamage::Rebuild)?)
+    }
+
+    /// Like [`Self::rebuild`], but takes the lock `writing` itself. An old segment needs the sum of all earlier ones, so the
+    /// lock is free meanwhile, and new segments can be saved. Does nothing if the segment is cut off, or if `check`
+    /// passes by then. Returns whether the segment still exists.
+    pub(super) fn rebuild_beside_writes(
+        &self,
+        first: u64,
+        check: impl Fn() -> io::Result<()>,
+    ) -> io::Result<bool> {
+        let _turn = self.repairing.lock();
+        let cut = self.cut_checkpoint().and_then(|cut| Some(cut.applied?.index));
+        if cut >= Some(first) || check().is_ok() {
+            return Ok(cut < Some(first));
+        }
+        let replayed = self.replay_segment(first, OnDamage::Fail);
+        let written = self.writing.lock();
+        if written.cut >= Some(first) {
+            return Ok(false);
+        }
+        if let Err(damage) = check() {
+            self.create_dir()?;
+            match replayed {
+                Ok(segment) if written.cut == cut => {
+                    tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
+                    self.store_rebuilt(&segment)?;
+                }
+                // A cut has replaced files during the replay, or earlier files need a repair, too.
+                _ => self.rebuild(first, &damage)?,
+            }
+        }
+        Ok(true)
+    }
+
+    fn store_rebuilt(&self, segment: &SealedSegment) -> io::Result<()> {
+        self.write(segment, &mut Packer::default())?;
+        let path = self.dir.join(segment_file_name(segment.meta.first_index));
+        self.record_repair(path, "the log");
+        Ok(())
+    }
+
+    fn replay_segment(&self, first: u64, on_damage: OnDamage) -> io::Result<Arc<SealedSegment>> {
         let mut needed = self.needed_topics(first)?;
         let mut replays = 0;
-        let segment = loop {
-            let sum = self.sum_segments(first, &[])?;
+        loop {
+            let sum = self.sum_before(first, &[], on_damage)?;
             let is_needed =
                 |name: &str, topic: &Topic| replays == MAX_PARTIAL_REPLAYS || needed.contains(name, topic);
             let state = sum.saved.into_partial_state(self.limits, &is_needed);
             let mut state = state.map_err(invalid_data_error)?;
-            state.add_ids(self.ids_after(&sum.segments, &[])?);
-            match replay(&mut state, first, &self.log)? {
-                Some(segment) => break segment,
-                None => needed
-                    .names
-                    .extend(state.topics.missed_names().into_iter().map(Arc::from)),
+            state.add_ids(self.ids_after(&sum.segments, &[], on_damage)?);
+            if let Some(segment) = replay(&mut state, first, &self.log)? {
+                return Ok(segment);
             }
+            let missed = state.topics.missed_names();
+            needed.names.extend(missed.into_iter().map(Arc::from));
             replays += 1;
-        };
-        self.write(&segment, &mut Packer::default())?;
-        self.record_repair(self.dir.join(segment_file_name(first)), "the log");
-        Ok(())
+        }
     }
 
     /// Collects the topics of the entries that can belong to the segment that starts at the entry `first`.

@@ -26,17 +26,7 @@ impl Index {
             fresh.map_err(|e| error_with_path(&path, "cannot open", &e))?;
             self.read_segment(first, Header::verify)
         };
-        check().or_else(|_| {
-            let written = self.writing.lock();
-            match check() {
-                Err(_) if written.cut.is_some_and(|cut| first <= cut) => Ok(0),
-                Err(error) => self
-                    .create_dir()
-                    .and_then(|()| self.rebuild(first, &error))
-                    .map(|()| 0),
-                checked => checked,
-            }
-        })
+        check().or_else(|_| self.rebuild_beside_writes(first, || check().map(drop)).map(|_| 0))
     }
 
     /// Checks the snapshot and its spare copy. Returns the number of checked bytes.

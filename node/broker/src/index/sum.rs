@@ -21,7 +21,7 @@ pub(super) struct Sum {
 
 /// What to do about a segment's file that is missing or damaged.
 #[derive(Clone, Copy)]
-enum OnDamage {
+pub(super) enum OnDamage {
     /// The caller must hold the lock `writing`.
     Rebuild,
     Fail,
@@ -69,18 +69,13 @@ impl Index {
         Ok(Some(sum))
     }
 
-    /// Returns the saved state just before the log entry `end`, which must be the first of a segment. Rebuilds missing and
-    /// damaged segment files. The caller must hold the lock `writing`.
-    pub(super) fn sum_segments(&self, end: u64, unsaved: &[Arc<SealedSegment>]) -> io::Result<Sum> {
-        self.sum_before(end, unsaved, OnDamage::Rebuild)
-    }
-
-    /// Like [`Self::sum_segments`], but needs no lock, and fails at a missing or damaged file.
-    pub(super) fn sum_intact_segments(&self, end: u64) -> io::Result<Sum> {
-        self.sum_before(end, &[], OnDamage::Fail)
-    }
-
-    fn sum_before(&self, end: u64, unsaved: &[Arc<SealedSegment>], on_damage: OnDamage) -> io::Result<Sum> {
+    /// Returns the saved state just before the log entry `end`, which must be the first of a segment.
+    pub(super) fn sum_before(
+        &self,
+        end: u64,
+        unsaved: &[Arc<SealedSegment>],
+        on_damage: OnDamage,
+    ) -> io::Result<Sum> {
         let is_covered = self.start_cost.lock().covered.is_some_and(|last| last < end);
         let full = is_covered.then(|| self.sum_from_full_checkpoint(end, SumPurpose::Snapshot));
         let mut sum = match full.transpose()?.flatten() {
@@ -108,12 +103,12 @@ impl Index {
         Ok(sum)
     }
 
-    /// Returns the dedup window at the end of `segments`, which must be all segments since the snapshot. Rebuilds missing
-    /// and damaged segment files. The caller must hold the lock `writing`.
+    /// Returns the dedup window at the end of `segments`, which must be all segments since the snapshot.
     pub(super) fn ids_after(
         &self,
         segments: &[SegmentMeta],
         unsaved: &[Arc<SealedSegment>],
+        on_damage: OnDamage,
     ) -> io::Result<Vec<RememberedId>> {
         let of_snapshot = || Ok(self.snapshot()?.unwrap_or_default().ids);
         let Some(newest) = segments.last() else {
@@ -126,7 +121,7 @@ impl Index {
                 Ok(Vec::new())
             }
             Some(segment) => Ok(segment.ids.clone()),
-            None => self.read_or_rebuild(meta.first_index, Header::ids),
+            None => self.read_with(on_damage, meta.first_index, Header::ids),
         };
         let expired =
             segments.partition_point(|meta| meta.clock_ms.saturating_add(window.age_ms) < newest.clock_ms);

@@ -164,32 +164,25 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let (unerased, pressure) = (replica.running_erasure_end(), members::pressure(replica));
         let snapshot_bytes = replica.state.read().delta_bytes();
         let is_urgent = pressure.is_high || pressure.is_starved || pressure.cut.is_some();
-        let max_live_bytes = if is_urgent {
-            Some(u64::MAX)
-        } else {
-            let dead_bytes = replica.state.read().usage().dead_bytes;
-            plan::max_useful_live_bytes(dead_bytes, snapshot_bytes, unerased.is_some())
+        let dead_bytes = replica.state.read().usage().dead_bytes;
+        let is_forced = is_urgent || unerased.is_some();
+        let scope = Scope {
+            max_live_bytes: plan::max_useful_live_bytes(dead_bytes, snapshot_bytes, is_forced),
+            is_urgent,
         };
-        let segments = survey(
-            replica,
-            Scope {
-                max_live_bytes,
-                is_urgent,
-            },
-        )
-        .await?;
+        let worth_it = |segments: &[(u64, LogUsage)]| {
+            let files = replica.disk_space.log.segments();
+            let is_worth = |usage| is_worth_emergency_cleaning(replica, pressure, usage);
+            plan::plan_emergency_cleaning(segments, &files, purged_bytes(replica), is_worth)
+        };
+        let segments = survey(replica, scope, |segments| worth_it(segments).is_some()).await?;
         // How long to pause if there is nothing to clean. The longer the scan above took, the longer the pause, so that
         // scanning takes only a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         let force = |index: Option<u64>| plan::plan_forced_cleaning(&segments, snapshot_bytes, index?);
-        let worth_it = || {
-            let files = replica.disk_space.log.segments();
-            let is_worth = |usage| is_worth_emergency_cleaning(replica, pressure, usage);
-            plan::plan_emergency_cleaning(&segments, &files, purged_bytes(replica), is_worth)
-        };
         let wanted = force(unerased)
             .or_else(|| decide(&segments, snapshot_bytes))
-            .or_else(|| force(pressure.is_high.then(worth_it).flatten()))
+            .or_else(|| force(worth_it(&segments).filter(|_| pressure.is_high)))
             .or_else(|| force(pressure.cut));
         let step = match wanted {
             Some(Plan::Copy(last_index)) => {

@@ -5,18 +5,27 @@ use std::sync::Arc;
 use super::{Position, Tables};
 use crate::{SegmentRange, extent::Run};
 
+/// A topic with records in a sealed segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedTopic {
+    pub name: Arc<str>,
+    pub range: SegmentRange,
+    /// The topic's last offset in the segment.
+    pub last_offset: u64,
+}
+
 /// The tables of a sealed segment, with the names of its topics. Clones share their memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentContents {
     pub tables: Tables,
     /// Sorted by name. If a topic was deleted and created again within the segment, only the newest one is listed.
-    pub ranges: Arc<[(Arc<str>, SegmentRange)]>,
+    pub topics: Arc<[ListedTopic]>,
 }
 
 impl SegmentContents {
     pub fn range_of(&self, topic: &str) -> Option<SegmentRange> {
-        let at = self.ranges.binary_search_by(|(name, _)| (**name).cmp(topic));
-        Some(self.ranges[at.ok()?].1)
+        let at = self.topics.binary_search_by(|listed| (*listed.name).cmp(topic));
+        Some(self.topics[at.ok()?].range)
     }
 
     /// Returns up to `limit` log entries with the records of `topic` from `offset` on. Returns `None` if the topic's
@@ -35,17 +44,14 @@ impl SegmentContents {
     }
 
     /// Returns the topics whose names begin with `prefix`.
-    pub(crate) fn with_prefix<'a>(
-        &'a self,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = &'a (Arc<str>, SegmentRange)> {
-        let first = self.ranges.partition_point(|(name, _)| **name < *prefix);
-        let later = self.ranges[first..].iter();
-        later.take_while(move |(name, _)| name.starts_with(prefix))
+    pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a ListedTopic> {
+        let first = self.topics.partition_point(|listed| *listed.name < *prefix);
+        let later = self.topics[first..].iter();
+        later.take_while(move |listed| listed.name.starts_with(prefix))
     }
 
     /// Returns the approximate memory use in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.tables.bytes().len() + size_of_val(&*self.ranges)
+        self.tables.bytes().len() + size_of_val(&*self.topics)
     }
 }

@@ -41,7 +41,11 @@ impl State {
 
     /// Estimates to which log entry the first stored record of `topic` at or after `offset` was written.
     pub fn estimate_address(&self, topic: &str, offset: u64) -> Option<u64> {
-        self.topics.get(topic)?.estimate_address(offset, &self.index)
+        self.estimate_address_in(self.topics.get(topic)?, offset)
+    }
+
+    pub(super) fn estimate_address_in(&self, topic: &Topic, offset: u64) -> Option<u64> {
+        topic.estimate_address(offset, |entry| Some(self.index.segment_at(entry)?.last.index))
     }
 
     /// Returns whether a record from the log is still stored or delayed.

@@ -105,8 +105,8 @@ impl SegmentContents {
         let tables = &self.tables;
         let runs = self
             .with_prefix(pattern.prefix())
-            .filter(|(name, _)| pattern.matches(name) && !crate::is_hidden(name))
-            .map(|(name, range)| (name, tables.runs_from(*range, from)));
+            .filter(|listed| pattern.matches(&listed.name) && !crate::is_hidden(&listed.name))
+            .map(|listed| (&listed.name, tables.runs_from(listed.range, from)));
         let (entries, next) = collect_entries(merge(runs.collect()), limit, |index| tables.entry_note(index));
         (entries, next.unwrap_or(tables.end_index()))
     }

@@ -11,7 +11,7 @@ use std::ops::Range;
 use wiber_protocol::record::Origin;
 
 use crate::{
-    DueTime, SegmentMeta, State, Topic,
+    DueTime, ListedTopic, SegmentMeta, State, Topic,
     weight::{proportional_bytes, weight},
 };
 
@@ -134,7 +134,7 @@ impl UsageSurvey {
     ///
     /// `measured` returns what was live in a segment at any earlier time. If it returns `None`, all records that
     /// cleaning has not copied elsewhere count as live.
-    pub fn finish(self, measured: impl Fn(&SegmentMeta) -> Option<LiveWeight>) -> Vec<(u64, LogUsage)> {
+    pub fn usage(&self, measured: impl Fn(&SegmentMeta) -> Option<LiveWeight>) -> Vec<(u64, LogUsage)> {
         let usage = |segment: &SurveyedSegment| {
             let meta = &segment.meta;
             let live = measured(meta).unwrap_or(LiveWeight {
@@ -160,6 +160,12 @@ impl State {
         let bytes = self.index.growing.bytes + self.index.segments().map(|meta| meta.bytes).sum::<u64>();
         let weight = self.index.growing.weight + self.index.segments().map(|meta| meta.weight).sum::<u64>();
         LogUsage::from_weights(bytes, self.topics.totals().weight + self.delayed.weight, weight)
+    }
+
+    /// Returns whether any of the records that a sealed segment lists for a topic is still stored.
+    pub fn stores_any_of(&self, listed: &ListedTopic) -> bool {
+        let offsets = listed.range.base_offset..listed.last_offset + 1;
+        (self.topics.get(&listed.name)).is_some_and(|topic| topic.count(offsets) > 0)
     }
 
     /// Returns the weight of those records of `topic` that are stored, and that cleaning has not copied elsewhere. The

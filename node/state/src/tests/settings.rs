@@ -252,7 +252,7 @@ fn a_new_chunk_is_wholly_live() {
         })
     };
     let live: Vec<_> = survey
-        .finish(measured)
+        .usage(measured)
         .iter()
         .map(|(_, usage)| usage.live_bytes)
         .collect();

@@ -5,10 +5,7 @@
 //! with a [`SegmentRange`] for each sealed segment, and a [`CopiedRun`] for each chunk that cleaning has written.
 
 use super::{Topic, push_tightly};
-use crate::{
-    Index,
-    extent::{Run, RunRange},
-};
+use crate::extent::{Run, RunRange};
 
 /// The records of a topic in a sealed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,8 +141,13 @@ impl Topic {
         self.segment_ranges.last().copied()
     }
 
-    /// Estimates the address of the first stored record at or after `offset`.
-    pub(crate) fn estimate_address(&self, offset: u64, index: &Index) -> Option<u64> {
+    /// Estimates the address of the first stored record at or after `offset`. `segment_end` returns the last entry of
+    /// the sealed segment that has a given entry.
+    pub(crate) fn estimate_address(
+        &self,
+        offset: u64,
+        segment_end: impl Fn(u64) -> Option<u64>,
+    ) -> Option<u64> {
         let offset = self.next_stored(offset)?;
         if let Some(row) = self.table().and_then(|table| table.get(offset)) {
             return Some(row.log_index);
@@ -157,10 +159,9 @@ impl Topic {
             Some(previous) => self.spans[previous].segment,
             None => self.created_index,
         };
-        let segment_end = index
-            .segment_at(span.segment)
-            .map_or(u64::MAX, |meta| meta.last.index);
-        let last = segment_end.min(self.last_log_index);
+        let last = segment_end(span.segment)
+            .unwrap_or(u64::MAX)
+            .min(self.last_log_index);
         let passed = last.saturating_sub(first).saturating_mul(offset + 1 - span.first);
         Some(first + passed / u64::from(span.count))
     }

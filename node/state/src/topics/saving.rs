@@ -1,12 +1,10 @@
 //! Encodes the topics that have changed, for the file of an index segment.
 
-use std::sync::Arc;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::put_bytes;
 
 use super::Topics;
-use crate::{SegmentRange, Topic, topic::EncodingBaseline};
+use crate::{ListedTopic, Topic, topic::EncodingBaseline};
 
 /// Encodes the changes to a topic. `topic` is `None` if the topic was deleted and the state has since forgotten it.
 pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: EncodingBaseline) {
@@ -24,7 +22,7 @@ pub(crate) struct SealedTopics {
     /// The rows of the table `runs`.
     pub runs: Vec<(u32, u64)>,
     /// The topics with records in the segment, sorted by name.
-    pub ranges: Vec<(Arc<str>, SegmentRange)>,
+    pub listed: Vec<ListedTopic>,
 }
 
 impl Topics {
@@ -54,7 +52,11 @@ impl Topics {
             let range = topic.seal_runs(since.segment, &mut sealed.runs);
             put_topic(&mut out, &name, Some(topic), since);
             topic.mark_saved();
-            sealed.ranges.extend(range.map(|range| (name, range)));
+            sealed.listed.extend(range.map(|range| ListedTopic {
+                name,
+                range,
+                last_offset: topic.high_watermark,
+            }));
         }
         sealed.changes = out.freeze();
         sealed

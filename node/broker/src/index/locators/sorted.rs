@@ -199,7 +199,9 @@ mod tests {
     fn encode(rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Bytes {
         mutant::use_tiny_steps();
         let mut writer = SortedWriter::default();
-        rows.iter().for_each(|(key, value)| writer.add(key, value));
+        for (key, value) in rows {
+            writer.add(key, value);
+        }
         writer.finish(b"label")
     }
 

@@ -201,7 +201,7 @@ impl CleaningFixture {
         }
         let mut survey = UsageSurvey::new(state);
         while survey.step(state) {}
-        survey.finish(|meta| measured(&locators.current(), meta))
+        survey.usage(|meta| measured(&locators.current(), meta))
     }
 
     /// Runs one step of log cleaning, as a newly elected leader would. Commits a publish between planning the step and

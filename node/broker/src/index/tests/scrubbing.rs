@@ -1,5 +1,7 @@
 //! The files of the index are damaged while the node runs.
 
+use std::time::{Duration, Instant};
+
 use super::*;
 
 /// Returns a node with a snapshot and two saved segments. The snapshot's spare copy is stored in a file if it exceeds
@@ -91,5 +93,26 @@ fn without_an_intact_copy_nothing_is_sent_until_another_node_helps() {
     let last = checkpoint.applied.expect("a position").index;
     assert!(!node.index.replace_lost_cut(intact.clone(), last - 1).unwrap());
     assert!(node.index.replace_lost_cut(intact, last).unwrap() && !node.index.is_cut_lost());
+    assert_matches_model(&node.restart(), &model);
+}
+
+/// The repair of an old segment can take minutes, for which new segments must not wait.
+#[test]
+fn a_repair_reads_the_log_without_the_lock_of_the_writer() {
+    let (node, model) = with_saved_segments(4);
+    let first = node.state.index.segments().last().expect("a segment").first_index;
+    node.disk
+        .remove(&Path::new("/index").join(segment_file_name(first)));
+    let read_bytes = node.disk.counts().read_bytes;
+    let (index, deadline) = (&node.index, Instant::now() + Duration::from_secs(20));
+    std::thread::scope(|scope| {
+        let _writing = index.writing.lock();
+        scope.spawn(|| index.scrub_segment(first).expect("an intact log"));
+        while node.disk.counts().read_bytes == read_bytes {
+            assert!(Instant::now() < deadline, "the repair waits for the lock");
+            std::thread::yield_now();
+        }
+    });
+    assert_eq!(node.index.take_repairs().len(), 1);
     assert_matches_model(&node.restart(), &model);
 }

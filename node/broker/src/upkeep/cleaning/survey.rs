@@ -3,7 +3,7 @@
 //! A locator keeps its result, and is read again only after records of its own size have been deleted. Locators far from
 //! the log's start are not read at all. So the work follows the new and the deleted records, not the history.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_state::{LiveWeight, LogUsage, SegmentMeta, State, UsageSurvey};
@@ -28,14 +28,20 @@ const URGENT_SHARE: u64 = 64;
 /// How thorough a survey must be.
 #[derive(Clone, Copy)]
 pub(super) struct Scope {
-    /// The survey stops after a prefix of the log with this many live bytes. With `None`, it reads no locator.
+    /// The survey can stop after a prefix of the log with this many live bytes. With `None`, it need not read any locator.
     pub max_live_bytes: Option<u64>,
     /// Whether a disk is nearly full.
     pub is_urgent: bool,
 }
 
 /// Returns the last log index and the usage of each sealed segment, oldest first. It never takes a live record for dead.
-pub(super) async fn survey(replica: &Replica, scope: Scope) -> io::Result<Vec<(u64, LogUsage)>> {
+///
+/// An urgent survey goes on beyond `scope.max_live_bytes`, until `has_found_enough` accepts its result.
+pub(super) async fn survey(
+    replica: &Replica,
+    scope: Scope,
+    has_found_enough: impl Fn(&[(u64, LogUsage)]) -> bool,
+) -> io::Result<Vec<(u64, LogUsage)>> {
     let (mut survey, sealed) = {
         let state = replica.state.read();
         (
@@ -54,7 +60,9 @@ pub(super) async fn survey(replica: &Replica, scope: Scope) -> io::Result<Vec<(u
     let locators = replica.index.locators.current();
     let mut live_bytes = 0;
     for locator in locators.overlapping(sealed.clone()) {
-        if Some(live_bytes) > scope.max_live_bytes {
+        if Some(live_bytes) > scope.max_live_bytes
+            && (!scope.is_urgent || has_found_enough(&survey.usage(|meta| measured(&locators, meta))))
+        {
             break;
         }
         if is_outdated(locator, &replica.state.read(), scope) {
@@ -69,7 +77,51 @@ pub(super) async fn survey(replica: &Replica, scope: Scope) -> io::Result<Vec<(u
             live_bytes += kept.map(|(_, live)| live.originals + live.copies).sum::<u64>();
         }
     }
-    Ok(survey.finish(|meta| measured(&locators, meta)))
+    usage_with_unlocated(replica, &survey, &locators).await
+}
+
+/// An entry that no node can read never gets a locator. The log must still be cut once the records of that entry's
+/// segment are deleted. So such segments at the start of the log are compared with the state by their lists of topics.
+async fn usage_with_unlocated(
+    replica: &Replica,
+    survey: &UsageSurvey,
+    locators: &LocatorSet,
+) -> io::Result<Vec<(u64, LogUsage)>> {
+    let mut emptied = BTreeSet::new();
+    loop {
+        let usage = survey.usage(|meta| {
+            let only_copies = LiveWeight {
+                originals: 0,
+                copies: meta.weight,
+            };
+            measured(locators, meta).or(emptied.contains(&meta.last.index).then_some(only_copies))
+        });
+        let oldest_live = usage.iter().find(|(_, usage)| usage.live_bytes > 0);
+        let entries = oldest_live.and_then(|(last, _)| {
+            let first = replica.state.read().index.segment_at(*last)?.first_index;
+            Some(first..last + 1)
+        });
+        let Some(entries) = entries.filter(|entries| !locators.gaps(entries.clone()).is_empty()) else {
+            return Ok(usage);
+        };
+        let reader = replica.live_reader();
+        let is_stored = runtime::blocking(move || stores_any_original(&reader, entries.start)).await??;
+        if is_stored || !emptied.insert(entries.end - 1) {
+            return Ok(usage);
+        }
+    }
+}
+
+/// Returns whether a record that was published to the sealed segment with this `entry` is still stored. Blocks.
+fn stores_any_original(reader: &LiveReader, entry: u64) -> io::Result<bool> {
+    let mut contents = None;
+    drop(reader.entry_note(entry, &mut contents)?);
+    Ok(contents.is_none_or(|contents| {
+        contents.topics.chunks(ROWS_PER_LOCK).any(|topics| {
+            let state = reader.state.read();
+            topics.iter().any(|listed| state.stores_any_of(listed))
+        })
+    }))
 }
 
 /// Returns whether `locator` must be read, and can be.

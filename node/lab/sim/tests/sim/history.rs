@@ -118,6 +118,37 @@ fn limits_that_are_set_late_delete_the_right_messages() {
     assert_eq!(outcome.failure, None);
 }
 
+#[test]
+fn an_entry_that_never_got_a_locator_leaves_the_log_with_its_records() {
+    const TEXT: &[u8] = b"the damaged one";
+    let outcome = with_healthy_cluster(0, 1, async |cluster| {
+        switch(cluster, HISTORY_FORMAT).await;
+        ask(cluster, "PUB old the damaged one", 1).await;
+        for _ in 0..100 {
+            ask(cluster, &format!("PUB old {:-<2000}", ""), 1).await;
+        }
+        sleep(SETTLING_TIME).await;
+        let host = &cluster.hosts[0];
+        let sealed_end = leader(cluster).state().index.sealed_end();
+        host.end_process(ProcessEnd::Kill);
+        for (path, bytes) in host.disk().contents() {
+            if path.extension().is_some_and(|of| of == "locator") {
+                host.disk().remove(&path);
+            } else if let Some(position) = bytes.windows(TEXT.len()).position(|part| part == TEXT) {
+                host.disk().flip_byte(&path, position);
+            }
+        }
+        sleep(SETTLING_TIME).await;
+        let first_index = || leader(cluster).state().index.first_index();
+        assert_eq!(first_index(), 0);
+        ask(cluster, "TOPIC old --purge", 1).await;
+        ask(cluster, "PUB old a later one", 1).await;
+        sleep(4 * SETTLING_TIME).await;
+        assert_eq!(first_index(), sealed_end);
+    });
+    assert_eq!(outcome.failure, None);
+}
+
 /// Such a follower once answered no strong read until the next message.
 #[test]
 fn a_follower_whose_saved_state_has_the_whole_log_answers_after_a_restart() {

@@ -85,7 +85,10 @@ impl State {
         let mut first = topic.log_start_offset;
         while first < beyond {
             let middle = first.midpoint(beyond);
-            if (topic.estimate_address(middle, &self.index)).is_some_and(|address| address < from) {
+            if self
+                .estimate_address_in(topic, middle)
+                .is_some_and(|address| address < from)
+            {
                 first = middle + 1;
             } else {
                 beyond = middle;

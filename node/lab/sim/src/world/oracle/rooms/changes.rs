@@ -109,7 +109,7 @@ impl Channel {
         match op {
             Some(&ChatOp::Delete { target, .. }) => self.delete_message(record, target)?,
             Some(ChatOp::DeleteMany { target, earlier, .. }) => {
-                self.erase_messages(record, *target, earlier)?
+                self.erase_messages(record, *target, earlier)?;
             }
             _ => self.check_new_message(record, is_own)?,
         }
