@@ -14,7 +14,7 @@ use wiber_protocol::ids::LogId;
 #[cfg(test)]
 pub(crate) use self::recent::RecentTopics;
 pub use self::{
-    contents::{ListedTopic, SegmentContents},
+    contents::SegmentContents,
     jobs::IndexFileJob,
     places::{EntryLookup, EntryNoteLookup, SegmentTables},
     segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},

@@ -91,8 +91,8 @@ pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, ForgottenIds, MessageIds, RememberedId, WindowLimits};
 pub use index::{
-    EntryLookup, EntryNote, EntryNoteLookup, Index, IndexFileJob, ListedTopic, Position, SealedSegment,
-    SegmentContents, SegmentTables, StateLimits, Tables,
+    EntryLookup, EntryNote, EntryNoteLookup, Index, IndexFileJob, Position, SealedSegment, SegmentContents,
+    SegmentTables, StateLimits, Tables,
 };
 pub use invariant::{Invariant, Violation};
 pub use jobs::{HISTOGRAM_BOUNDS_MS, JobWakeups, Jobs, NameTotals, StoredResult, WakeupHash};
@@ -119,7 +119,7 @@ pub use streams::{
 };
 pub use sweeps::Sweeps;
 pub use table::{DeliveryTerms, KeyOffsets, Row, RowTable};
-pub use topic::{SegmentRange, Span, SpanSteps, Topic};
+pub use topic::{ListedTopic, SegmentRange, Span, SpanSteps, Topic};
 pub use topics::{DELETED_TOPIC_TTL_MS, Topics, is_hidden};
 pub use upkeep::UpkeepState;
 

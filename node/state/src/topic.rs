@@ -30,7 +30,7 @@ pub(super) use self::{
 };
 use self::{lookup::CopiedRun, participants::Participants};
 pub use self::{
-    lookup::SegmentRange,
+    lookup::{ListedTopic, SegmentRange},
     spans::{Span, SpanSteps},
 };
 use super::{RowTable, extent::Run};

@@ -21,7 +21,7 @@ use wiber_protocol::{codec::Reader, put};
 use wiber_state::{SegmentMeta, Snapshot};
 use wiber_storage::Stamp;
 
-use super::{Damage, Index, cut_file::remove, file::checksum_mismatch, invalid_data_error, sum::OnDamage};
+use super::{Damage, Index, cut_file::remove, file::checksum_mismatch, invalid_data_error};
 
 const FILE_NAME: &str = "checkpoint";
 const TRAILER_BYTES: usize = 12;
@@ -72,7 +72,7 @@ impl Index {
     /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. Does not delay the other writes of
     /// the index. Fails with `NotFound` if a cut has deleted a needed file meanwhile. Blocks.
     pub(crate) fn write_full_checkpoint(&self, last_index: u64) -> io::Result<()> {
-        let sum = self.sum_before(last_index + 1, &[], OnDamage::Fail)?;
+        let sum = self.sum_intact_segments(last_index + 1)?;
         let snapshot = sum.saved.into_full_checkpoint().map_err(invalid_data_error)?;
         let body = snapshot.encode().map_err(invalid_data_error)?;
         drop(snapshot);

@@ -69,6 +69,11 @@ impl Index {
         Ok(Some(sum))
     }
 
+    /// Like [`Self::sum_before`], but needs no lock, and fails at a missing or damaged file.
+    pub(super) fn sum_intact_segments(&self, end: u64) -> io::Result<Sum> {
+        self.sum_before(end, &[], OnDamage::Fail)
+    }
+
     /// Returns the saved state just before the log entry `end`, which must be the first of a segment.
     pub(super) fn sum_before(
         &self,

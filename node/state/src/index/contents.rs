@@ -3,16 +3,7 @@
 use std::sync::Arc;
 
 use super::{Position, Tables};
-use crate::{SegmentRange, extent::Run};
-
-/// A topic with records in a sealed segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListedTopic {
-    pub name: Arc<str>,
-    pub range: SegmentRange,
-    /// The topic's last offset in the segment.
-    pub last_offset: u64,
-}
+use crate::{ListedTopic, SegmentRange, extent::Run};
 
 /// The tables of a sealed segment, with the names of its topics. Clones share their memory.
 #[derive(Clone, Debug, PartialEq, Eq)]

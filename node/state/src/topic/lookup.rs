@@ -4,6 +4,8 @@
 //! are found on disk, in the node's locators. Only a topic that is not [compact](Topic::is_compact) also lists them:
 //! with a [`SegmentRange`] for each sealed segment, and a [`CopiedRun`] for each chunk that cleaning has written.
 
+use std::sync::Arc;
+
 use super::{Topic, push_tightly};
 use crate::extent::{Run, RunRange};
 
@@ -15,6 +17,15 @@ pub struct SegmentRange {
     /// The topic's first offset in the segment.
     pub base_offset: u64,
     pub runs: RunRange,
+}
+
+/// A topic with records in a sealed segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedTopic {
+    pub name: Arc<str>,
+    pub range: SegmentRange,
+    /// The topic's last offset in the segment.
+    pub last_offset: u64,
 }
 
 /// A range of offsets whose records log cleaning has copied into one chunk. It starts after the previous range's
