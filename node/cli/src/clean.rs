@@ -61,6 +61,8 @@ struct Progress {
     clean_before: u64,
     /// Absent for nodes of older versions.
     cleans_up_to: Option<u64>,
+    /// The size of the log that is still to be rewritten. Absent for nodes of older versions.
+    bytes_left: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -80,7 +82,7 @@ async fn clean(nodes: &[NodeSpec], options: &CleanOptions) -> anyhow::Result<()>
         own: OwnCluster::new(nodes),
         index: None,
         is_left_over: Cell::default(),
-        first_seen: RefCell::default(),
+        paces: RefCell::default(),
     };
     let (since, mut reported, mut left_over) = (Instant::now(), Instant::now(), 0);
     let mut has_hinted = false;
@@ -122,27 +124,31 @@ struct Cleaning<'a> {
     /// Whether a node has finished erasing but still has an old log file, because its disk was too full to start a new
     /// one.
     is_left_over: Cell<bool>,
-    first_seen: RefCell<BTreeMap<RaftId, Pace>>,
+    paces: RefCell<BTreeMap<RaftId, Pace>>,
 }
 
-/// Where a member's log began when this command first saw it.
+/// The most that this command has seen left of a member's work, and when.
 #[derive(Clone, Copy)]
 struct Pace {
     began: Instant,
-    first_index: u64,
+    total_bytes: u64,
 }
 
 impl Pace {
-    /// Says what share of the entries up to `end` is cleaned, and how long the rest takes at the same pace.
-    fn describe(self, cleaned: u64, end: u64, now: Instant) -> String {
-        let done = cleaned.saturating_sub(self.first_index);
-        let left = end.saturating_sub(cleaned);
-        let percent = 100 * done / (done + left).max(1);
-        match ((now - self.began).as_secs() * left).checked_div(done) {
-            Some(seconds @ ..120) => format!("{percent}%, about {} s left", seconds.max(1)),
-            Some(seconds) => format!("{percent}%, about {} min left", seconds / 60),
-            None => "0%".to_owned(),
+    /// Says how much is left, and how long that takes at the same pace.
+    fn describe(self, left_bytes: u64, now: Instant) -> String {
+        if left_bytes == 0 {
+            return "is deleting its old files".to_owned();
         }
+        let done_bytes = self.total_bytes.saturating_sub(left_bytes);
+        let percent = 100 * done_bytes / (done_bytes + left_bytes);
+        let time = match ((now - self.began).as_secs() * left_bytes).checked_div(done_bytes) {
+            Some(seconds @ ..120) => format!(", about {} s left", seconds.max(1)),
+            Some(seconds) => format!(", about {} min left", seconds / 60),
+            None => String::new(),
+        };
+        let total_mib = self.total_bytes.div_ceil(1 << 20);
+        format!("has rewritten {percent}% of {total_mib} MiB{time}")
     }
 }
 
@@ -239,6 +245,7 @@ impl Cleaning<'_> {
         let Progress {
             raft_id,
             clean_before,
+            bytes_left,
             ..
         } = request_json(&node, get("/clean")).await?;
         if raft_id != member.raft_id {
@@ -258,14 +265,27 @@ impl Cleaning<'_> {
         } else {
             ""
         };
-        let pace = *(self.first_seen.borrow_mut().entry(raft_id)).or_insert_with(|| Pace {
+        let progress = match bytes_left {
+            _ if status.applied_index < index => "is catching up".to_owned(),
+            Some(left_bytes) => self
+                .pace(raft_id, left_bytes)
+                .describe(left_bytes, Instant::now()),
+            None => format!("has cleaned {clean_before} of {index} log entries"),
+        };
+        Err(retryable_refusal(format!("{id} {progress}{hint}")))
+    }
+
+    fn pace(&self, member: RaftId, left_bytes: u64) -> Pace {
+        let now = Pace {
             began: Instant::now(),
-            first_index: clean_before,
-        });
-        let progress = pace.describe(clean_before, index, Instant::now());
-        Err(retryable_refusal(format!(
-            "{id} has cleaned {clean_before} of {index} log entries ({progress}){hint}"
-        )))
+            total_bytes: left_bytes,
+        };
+        let mut paces = self.paces.borrow_mut();
+        let pace = paces.entry(member).or_insert(now);
+        if left_bytes > pace.total_bytes {
+            *pace = now;
+        }
+        *pace
     }
 }
 
@@ -274,15 +294,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_progress_counts_from_the_start_of_the_log() {
+    fn the_progress_counts_bytes() {
         let pace = Pace {
             began: Instant::now(),
-            first_index: 1_000,
+            total_bytes: 1_000 << 20,
         };
         let after =
-            |seconds, cleaned| pace.describe(cleaned, 2_000, pace.began + Duration::from_secs(seconds));
-        assert_eq!(after(5, 1_000), "0%");
-        assert_eq!(after(10, 1_250), "25%, about 30 s left");
-        assert_eq!(after(600, 1_500), "50%, about 10 min left");
+            |seconds, left_mib: u64| pace.describe(left_mib << 20, pace.began + Duration::from_secs(seconds));
+        assert_eq!(after(5, 1_000), "has rewritten 0% of 1000 MiB");
+        assert_eq!(after(10, 750), "has rewritten 25% of 1000 MiB, about 30 s left");
+        assert_eq!(
+            after(600, 500),
+            "has rewritten 50% of 1000 MiB, about 10 min left"
+        );
+        assert_eq!(after(900, 0), "is deleting its old files");
     }
 }

@@ -96,6 +96,7 @@ async fn progress(
             "raft_id": report.status().raft_id,
             "clean_before": clean_before,
             "cleans_up_to": controls.erasure_end_index().map_err(unavailable)?,
+            "bytes_left": controls.bytes_left_to_erase().map_err(unavailable)?,
         }))
     })
     .await

@@ -195,6 +195,11 @@ impl Controls {
         Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
+    /// Returns how many bytes of this node's log the running erasure has yet to copy from.
+    pub fn bytes_left_to_erase(&self) -> Result<u64, CleanError> {
+        Ok(self.0.broker.serving_replica()?.bytes_left_to_erase())
+    }
+
     /// Returns a log index. The data of all earlier entries has been erased from this node's files.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erased_before().await?)

@@ -107,6 +107,14 @@ impl Replica {
         self.running_erasure_end().or_else(cut).unwrap_or(0)
     }
 
+    /// Returns how many bytes of this node's log the running erasure has yet to copy from.
+    pub fn bytes_left_to_erase(&self) -> u64 {
+        let end = self.erasure_end_index() + 1;
+        let uncleaned = self.state.read().upkeep.chunks.uncleaned;
+        let log = self.log.log();
+        log.bytes_before(end).saturating_sub(log.bytes_before(uncleaned))
+    }
+
     /// Returns the index of the oldest entry whose data could still be in this node's files. All earlier entries are
     /// erased.
     pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
