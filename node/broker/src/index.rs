@@ -83,6 +83,9 @@ pub(crate) struct Index {
     writing: Mutex<SnapshotOnDisk>,
     /// Lets readers repair one segment at a time, because a repair needs much memory. Locked before `writing`.
     repairing: Mutex<()>,
+    /// Keeps a cut and a full checkpoint apart, because each holds the encoded state in memory twice. Locked before
+    /// `writing`.
+    encoding: Mutex<()>,
     /// The number of bytes that should be reserved on disk for the next snapshot.
     expected_bytes: watch::Sender<u64>,
     /// The number of bytes that are actually reserved on disk for the next snapshot.
@@ -167,6 +170,7 @@ impl Index {
         cut_entry: Option<u64>,
         unsaved: &[Arc<SealedSegment>],
     ) -> io::Result<()> {
+        let _turn = self.encoding.lock();
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
             let sum = self.sum_before(at.index + 1, unsaved, OnDamage::Rebuild)?;

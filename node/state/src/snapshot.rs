@@ -102,6 +102,13 @@ impl Snapshot {
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let (mut snapshot, ids) = Self::decode_without_ids(bytes)?;
+        snapshot.ids = Self::decode_ids(ids)?;
+        Ok(snapshot)
+    }
+
+    /// Like [`Self::decode`], but returns the ids still encoded. They lie right before the checksum.
+    pub fn decode_without_ids(bytes: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let mut reader = Self::verify_checksum(bytes)?;
         let (checkpoint, ends) = Checkpoint::read(&mut reader)?;
         let delta = match ends {
@@ -109,15 +116,22 @@ impl Snapshot {
             None => Delta::read(&mut reader)?,
         };
         let count = reader.count("snapshot ids")?;
-        let mut ids = Vec::with_capacity(count);
-        for _ in 0..count {
+        let ids = reader.take("snapshot ids", count * RememberedId::BYTES)?;
+        reader.finish("snapshot")?;
+        let snapshot = Self {
+            checkpoint,
+            ids: Vec::new(),
+            deltas: vec![delta],
+        };
+        Ok((snapshot, ids))
+    }
+
+    pub fn decode_ids(bytes: Bytes) -> Result<Vec<RememberedId>, DecodeError> {
+        let mut ids = Vec::with_capacity(bytes.len() / RememberedId::BYTES);
+        let mut reader = Reader::new(bytes);
+        while reader.remaining() > 0 {
             ids.push(RememberedId::read(&mut reader)?);
         }
-        reader.finish("snapshot")?;
-        Ok(Self {
-            checkpoint,
-            ids,
-            deltas: vec![delta],
-        })
+        Ok(ids)
     }
 }

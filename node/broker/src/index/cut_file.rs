@@ -15,8 +15,8 @@ use wiber_folder::{
     atomic_file::{TemporaryFileMode, error_with_path, is_disk_full, replace, sync_dir},
     data_dir::CUT_SNAPSHOT_FILE,
 };
-use wiber_state::{Checkpoint, Snapshot};
-use wiber_storage::{Disk, Log};
+use wiber_state::{Checkpoint, RememberedId, Snapshot};
+use wiber_storage::{Disk, DiskFile, Log};
 
 use super::{Index, SnapshotOnDisk, invalid_data_error};
 
@@ -32,6 +32,7 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 pub(super) struct SnapshotInfo {
     checkpoint: Checkpoint,
     size_bytes: u64,
+    id_count: usize,
     /// The checksum at the end of the file.
     pub checksum: u32,
     /// The spare copy of the snapshot, if it is kept in memory. `None` if it is kept in a file.
@@ -39,9 +40,10 @@ pub(super) struct SnapshotInfo {
 }
 
 impl SnapshotInfo {
-    fn new(checkpoint: Checkpoint, bytes: Bytes) -> Self {
+    fn new(checkpoint: Checkpoint, id_count: usize, bytes: Bytes) -> Self {
         Self {
             checkpoint,
+            id_count,
             size_bytes: bytes.len() as u64,
             checksum: bytes.last_chunk().map_or(0, |last| u32::from_le_bytes(*last)),
             spare: Some(bytes),
@@ -119,6 +121,18 @@ pub(crate) fn read_cut_part(
     Ok(bytes.into())
 }
 
+/// Returns the checksum of the first `size` bytes of a file.
+pub(super) fn checksum_of_start(file: &dyn DiskFile, size: u64) -> io::Result<u32> {
+    let mut checksum = 0;
+    for position in (0..size).step_by(PART_BYTES) {
+        let mut part =
+            vec![0; usize::try_from(size - position).map_or(PART_BYTES, |rest| rest.min(PART_BYTES))];
+        file.read_at(&mut part, position)?;
+        checksum = crc32c::crc32c_append(checksum, &part);
+    }
+    Ok(checksum)
+}
+
 /// Deletes a file durably, if it exists. Returns whether the file existed.
 pub(super) fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.unlink(path) {
@@ -148,7 +162,7 @@ impl Index {
             found => found?,
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid_data_error)?, bytes.len());
-        let mut known = SnapshotInfo::new(checkpoint, bytes);
+        let mut known = SnapshotInfo::new(checkpoint, snapshot.ids.len(), bytes);
         // Decide whether to keep the file with the snapshot's spare copy.
         //
         // If the snapshot was just read from that file, keep it: it is the only intact copy until the main file is
@@ -175,6 +189,38 @@ impl Index {
     pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let decode = |(_, bytes)| Snapshot::decode(&bytes).map_err(invalid_data_error);
         self.snapshot_file()?.map(decode).transpose()
+    }
+
+    /// Like [`Self::snapshot`], but without the ids, and empty if there is none.
+    pub(super) fn snapshot_without_ids(&self) -> io::Result<Snapshot> {
+        let Some((_, bytes)) = self.snapshot_file()? else {
+            return Ok(Snapshot::default());
+        };
+        Ok(Snapshot::decode_without_ids(&bytes)
+            .map_err(invalid_data_error)?
+            .0)
+    }
+
+    /// Returns at least the newest `count` of the snapshot's ids, or all of them, oldest first.
+    pub(super) fn snapshot_ids(&self, count: usize) -> io::Result<Vec<RememberedId>> {
+        match self.read_newest_ids(count) {
+            Some(ids) => Snapshot::decode_ids(ids).map_err(invalid_data_error),
+            // This takes the spare copy, or reports that both copies are lost.
+            None => Ok(self.snapshot()?.unwrap_or_default().ids),
+        }
+    }
+
+    /// Reads the encoded ids from the snapshot's file, without holding the rest in memory. Returns `None` unless the whole
+    /// file is intact.
+    fn read_newest_ids(&self, count: usize) -> Option<Bytes> {
+        let (end, id_count, checksum) = (self.known_cut.lock().as_ref())
+            .map(|known| (known.size_bytes - 4, known.id_count, known.checksum))?;
+        let mut ids = vec![0; count.min(id_count) * RememberedId::BYTES];
+        let start = end - ids.len() as u64;
+        let file = self.disk.open(&self.cut_path()).ok()?;
+        let before = checksum_of_start(&*file, start).ok()?;
+        file.read_at(&mut ids, start).ok()?;
+        (crc32c::crc32c_append(before, &ids) == checksum).then(|| ids.into())
     }
 
     /// Returns the checkpoint and the verified bytes of the snapshot.
@@ -214,7 +260,9 @@ impl Index {
     /// Writes an encoded snapshot into the disk space that is reserved for it. The caller must call
     /// [`Self::finish_cut`] afterwards.
     pub(super) fn write_cut(&self, written: &mut SnapshotOnDisk, bytes: Bytes) -> io::Result<()> {
-        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid_data_error)?;
+        let (checkpoint, id_count) = Snapshot::decode_without_ids(&bytes)
+            .map(|(snapshot, ids)| (snapshot.checkpoint, ids.len() / RememberedId::BYTES))
+            .map_err(invalid_data_error)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
         if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, TemporaryFileMode::Kept) {
             // Reset the temporary file that reserves the disk space, because the failed write can have left partial
@@ -224,7 +272,7 @@ impl Index {
         }
         self.held_bytes.store(0, Relaxed);
         written.cut = checkpoint.applied.map(|at| at.index);
-        *self.known_cut.lock() = Some(SnapshotInfo::new(checkpoint, bytes));
+        *self.known_cut.lock() = Some(SnapshotInfo::new(checkpoint, id_count, bytes));
         self.is_cut_lost.store(false, Relaxed);
         remove(&*self.disk, &self.dir.join(SPARE_FILE_NAME)).map(drop)
     }

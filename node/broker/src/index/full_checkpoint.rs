@@ -69,9 +69,10 @@ impl Index {
         newest.filter(|_| is_due)
     }
 
-    /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. Does not delay the other writes of
-    /// the index. Fails with `NotFound` if a cut has deleted a needed file meanwhile. Blocks.
+    /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. New segments can be saved
+    /// meanwhile. Fails with `NotFound` if a cut has deleted a needed file. Blocks.
     pub(crate) fn write_full_checkpoint(&self, last_index: u64) -> io::Result<()> {
+        let _turn = self.encoding.lock();
         let sum = self.sum_intact_segments(last_index + 1)?;
         let snapshot = sum.saved.into_full_checkpoint().map_err(invalid_data_error)?;
         let body = snapshot.encode().map_err(invalid_data_error)?;

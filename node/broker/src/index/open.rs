@@ -95,6 +95,7 @@ pub(crate) fn open(
         cached_tables: SegmentCache::new(),
         cached_contents: SegmentCache::new(),
         repairing: Mutex::default(),
+        encoding: Mutex::default(),
         start_cost: Mutex::default(),
         locators: locators::Locators::default(),
     };

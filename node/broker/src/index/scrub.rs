@@ -12,7 +12,7 @@ use wiber_folder::atomic_file::{error_with_path, is_disk_full};
 
 use super::{
     Index,
-    cut_file::{PART_BYTES, SPARE_FILE_NAME},
+    cut_file::{SPARE_FILE_NAME, checksum_of_start},
     file::Header,
     is_lost_snapshot, needs_rebuild, segment_file_name,
 };
@@ -72,14 +72,8 @@ impl Index {
     pub(super) fn checksum_of(&self, path: &Path) -> io::Result<(u32, u64)> {
         let file = self.disk.open(path)?;
         file.forget_all_cached()?;
-        let (size, mut checksum) = (file.size_bytes()?.saturating_sub(4), 0);
-        for position in (0..size).step_by(PART_BYTES) {
-            let mut part =
-                vec![0; usize::try_from(size - position).map_or(PART_BYTES, |rest| rest.min(PART_BYTES))];
-            file.read_at(&mut part, position)?;
-            checksum = crc32c::crc32c_append(checksum, &part);
-        }
-        Ok((checksum, size))
+        let size = file.size_bytes()?.saturating_sub(4);
+        Ok((checksum_of_start(&*file, size)?, size))
     }
 
     /// Replaces a lost snapshot with `bytes`, another node's snapshot at the entry `last`. Returns false if that

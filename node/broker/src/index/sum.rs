@@ -85,7 +85,7 @@ impl Index {
         let full = is_covered.then(|| self.sum_from_full_checkpoint(end, SumPurpose::Snapshot));
         let mut sum = match full.transpose()?.flatten() {
             Some(sum) => sum,
-            None => Sum::from_snapshot(self.snapshot()?.unwrap_or_default(), SumPurpose::Snapshot)?,
+            None => Sum::from_snapshot(self.snapshot_without_ids()?, SumPurpose::Snapshot)?,
         };
         let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
         while sum.next_index < end {
@@ -115,11 +115,10 @@ impl Index {
         unsaved: &[Arc<SealedSegment>],
         on_damage: OnDamage,
     ) -> io::Result<Vec<RememberedId>> {
-        let of_snapshot = || Ok(self.snapshot()?.unwrap_or_default().ids);
-        let Some(newest) = segments.last() else {
-            return of_snapshot();
-        };
         let window = self.limits.window;
+        let Some(newest) = segments.last() else {
+            return self.snapshot_ids(usize::MAX);
+        };
         let covered = self.start_cost.lock().covered;
         let of_segment = |meta: &SegmentMeta| match unsaved.iter().find(|segment| segment.meta == *meta) {
             _ if mutant::is_broken(Mutant::IdsEndAtFullCheckpoint) && Some(meta.last.index) <= covered => {
@@ -130,13 +129,14 @@ impl Index {
         };
         let expired =
             segments.partition_point(|meta| meta.clock_ms.saturating_add(window.age_ms) < newest.clock_ms);
-        let of_segments = segments[expired..].iter().rev().map(of_segment);
+        // `None` stands for the snapshot.
+        let sources = (segments[expired..].iter().rev().map(Some)).chain((expired == 0).then_some(None));
         let is_kept = |id: &RememberedId| !id.is_expired(window.age_ms, newest.clock_ms);
         let mut newest_first: Vec<RememberedId> = Vec::new();
-        for ids in of_segments.chain(std::iter::once_with(of_snapshot).take(usize::from(expired == 0))) {
-            let ids = ids?;
-            let wanted = newest_first.len() + ids.len();
+        for source in sources {
             let room = window.ids - newest_first.len();
+            let ids = source.map_or_else(|| self.snapshot_ids(room), of_segment)?;
+            let wanted = newest_first.len() + ids.len();
             if newest_first.capacity() < wanted && wanted > window.ids / 16 {
                 // Unused capacity takes no memory, whereas growing would copy the list.
                 newest_first.reserve_exact(room);

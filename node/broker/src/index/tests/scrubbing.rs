@@ -73,6 +73,23 @@ fn a_cut_that_meets_damage_first_succeeds() {
 }
 
 #[test]
+fn only_the_wanted_ids_of_a_snapshot_are_loaded_and_never_damaged_ones() {
+    let (node, _) = node_with_snapshot(0);
+    let (_, bytes) = node.index.snapshot_file().unwrap().expect("a snapshot");
+    let ids = Snapshot::decode(&bytes).unwrap().ids;
+    assert!(ids.len() > 2);
+    assert_eq!(node.index.snapshot_ids(2).unwrap(), ids[ids.len() - 2..]);
+    assert_eq!(node.index.snapshot_ids(usize::MAX).unwrap(), ids);
+    node.disk.flip_byte(&node.index.cut_path(), bytes.len() - 10);
+    assert!(
+        node.index
+            .snapshot_ids(2)
+            .unwrap()
+            .ends_with(&ids[ids.len() - 2..])
+    );
+}
+
+#[test]
 fn a_start_uses_the_spare_file() {
     let (node, model) = node_with_snapshot(0);
     node.disk.remove(&node.index.cut_path());
