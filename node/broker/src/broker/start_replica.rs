@@ -209,6 +209,7 @@ impl Broker {
             rates: rates.clone(),
             lamport: self.local.lamport.clone(),
             trace: self.local.trace.clone(),
+            memory: self.machine.memory.clone(),
             work: Arc::default(),
             done: Arc::default(),
         };

@@ -38,9 +38,11 @@ use crate::{
         trace::{Trace, lamport_range},
     },
     platform::{
+        memory::MemoryGauge,
         pauses::{yield_if_slice_used, yield_thread},
         runtime,
     },
+    write::memory::level::has_room_for_second_state,
 };
 
 pub(super) type Engine = openraft::Raft<TypeConfig, StateMachine>;
@@ -59,6 +61,7 @@ pub(crate) struct StateMachine {
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
+    pub memory: Option<MemoryGauge>,
     /// Wakes the index writer.
     pub work: Arc<Notify>,
     /// Notified when the index writer has finished a job.
@@ -247,6 +250,32 @@ impl StateMachine {
         }
     }
 
+    /// Replaces the state with that of `snapshot`, and returns what is left of the old one. Blocks.
+    ///
+    /// If the memory cannot hold both states, the old one is freed first. Nobody may see the state in between, so it stays
+    /// locked, and the whole node pauses. That is better than being killed.
+    fn replace_state(&self, snapshot: wiber_state::Snapshot) -> io::Result<State> {
+        let limits = self.state.read().limits;
+        let applied = snapshot.checkpoint.applied;
+        let cut_entry = snapshot.checkpoint.cut_entry;
+        let restore = || State::restore(limits, snapshot, []).map_err(invalid_data_error);
+        let memory = self.memory.as_ref().and_then(|gauge| gauge());
+        let old = if memory.is_none_or(has_room_for_second_state) {
+            let new = restore()?;
+            self.log.set_cut_entry(cut_entry);
+            std::mem::replace(&mut *self.state.write(), new)
+        } else {
+            tracing::warn!(target: "storage", "pausing to load the leader's snapshot, because the memory cannot hold it beside the old state");
+            self.log.set_cut_entry(cut_entry);
+            let mut state = self.state.write();
+            *state = State::default();
+            std::mem::replace(&mut *state, restore()?)
+        };
+        self.local_members.dismiss_all();
+        self.watermarks.reset(applied.map_or(0, |at| at.index));
+        Ok(old)
+    }
+
     fn snapshot_at_cut(&self) -> io::Result<Option<Snapshot>> {
         if mutant::is_broken(Mutant::SnapshotAtLastApplied) {
             return self.snapshot_at_last_applied();
@@ -366,18 +395,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.index.log().raise_version(snapshot.log_format(), done);
             await_flush(wait).await?;
         }
-        let index = self.index.clone();
-        let limits = self.state.read().limits;
-        let state = runtime::blocking(move || {
-            index.install(data)?;
-            State::restore(limits, snapshot, []).map_err(invalid_data_error)
+        let machine = self.clone();
+        let old = runtime::blocking(move || {
+            machine.index.install(data)?;
+            machine.replace_state(snapshot)
         });
-        let state = state.await??;
-        self.log.set_cut_entry(state.upkeep.cut_entry);
-        let old = std::mem::replace(&mut *self.state.write(), state);
+        let old = old.await??;
         runtime::spawn(runtime::blocking(move || drop(old)));
-        self.local_members.dismiss_all();
-        self.watermarks.reset(applied.map_or(0, |at| at.index));
         Ok(())
     }
 

@@ -145,6 +145,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
             rates: Arc::new(Rates::new(Arc::new(SystemClock::new()))),
             lamport,
             trace,
+            memory: None,
             work: Arc::default(),
             done: Arc::default(),
         };

@@ -153,6 +153,31 @@ fn a_shortage_that_the_leader_does_not_learn_of_is_detected() {
     );
 }
 
+#[test]
+fn a_follower_without_room_for_two_states_takes_a_snapshot() {
+    let outcome = with_healthy_cluster(0, 3, async |cluster| {
+        let small = prepare(cluster).await;
+        let at = leader(cluster).expect("a leader");
+        let replica = cluster.hosts[at].replica().expect("a replica");
+        let follower = cluster.hosts[small].replica().expect("a replica");
+        let known = follower.applied_index();
+        for other in (0..cluster.hosts.len()).filter(|other| *other != small) {
+            cluster.network.block(small, other);
+            cluster.network.block(other, small);
+        }
+        check(cluster, at, "SEND dm:ada:bob bob second 2", &["OK "]).await;
+        replica.erase().await.expect("the erasure begins");
+        sleep(4 * SETTLING_TIME).await;
+        assert!(cluster.hosts[at].status().expect("a status").first_log_index > known + 1);
+        cluster.network.unblock_all();
+        sleep(SETTLING_TIME).await;
+        let expected = ["RECORD ", "RECORD ", "OK "];
+        check(cluster, small, "READ dm:ada:bob --last 5 --local", &expected).await;
+        assert_eq!(follower.state().topics.len(), replica.state().topics.len());
+    });
+    assert_eq!(outcome.failure, None);
+}
+
 /// Creates the topics `t0` to `t109`, of which the last ones may be refused. Returns when all nodes know of the shortage.
 async fn fill(cluster: &Cluster) {
     for number in 0..110 {
