@@ -113,7 +113,10 @@ pub(crate) async fn run_scans(replica: Arc<Replica>) {
             if let Err(error) = scan(&replica, entries).await
                 && first >= replica.state.read().index.first_index()
             {
-                read_failures.note(&error);
+                // The leader's snapshot replaces the index files before it replaces the state.
+                if first >= replica.index.locators.current().first_index {
+                    read_failures.note(&error);
+                }
                 match unreadable.last_mut().filter(|last| last.end == first) {
                     Some(last) => last.end += 1,
                     None => unreadable.push(first..first + 1),
