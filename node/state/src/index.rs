@@ -5,6 +5,7 @@ mod contents;
 mod jobs;
 mod places;
 mod recent;
+mod sealed;
 mod segment;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -17,7 +18,8 @@ pub use self::{
     contents::SegmentContents,
     jobs::IndexFileJob,
     places::{EntryLookup, EntryNoteLookup, SegmentTables},
-    segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},
+    sealed::SealedSegment,
+    segment::{EntryNote, Position, StateLimits, Tables},
 };
 pub(crate) use self::{recent::RecentRun, segment::GrowingSegment};
 use crate::{Invariant, SegmentMeta, invariant::CheckResult, mutant};

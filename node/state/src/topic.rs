@@ -6,6 +6,7 @@
 //!
 //! Rows and spans stay the same when log cleaning copies a record, so cleaning cannot affect any decision.
 
+mod arrival;
 mod change;
 mod ends;
 mod expiry;
@@ -23,7 +24,7 @@ use std::{collections::VecDeque, ops::Range};
 use wiber_protocol::settings::TopicPolicy;
 
 pub(super) use self::{
-    change::Arrival,
+    arrival::Arrival,
     ends::{DeletionCause, DeletionCounts},
     form::EncodingBaseline,
     purge::{Keys, Purge, WorkBudget},

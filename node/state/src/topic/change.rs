@@ -5,7 +5,7 @@
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
-use super::{DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly, spans::narrow};
+use super::{Arrival, DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly, spans::narrow};
 use crate::{DeliveryTerms, Invariant, Row, RowTable, extent::Run, mutant};
 
 /// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer never
@@ -17,32 +17,6 @@ const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// log entries continue the deletion.
 const MAX_DELETIONS_AT_ONCE: u64 = 256;
 const MIN_DELETIONS_AT_ONCE: u64 = 2;
-
-/// The context of adding one record to a topic: its log entry, its time, and how to store it.
-#[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct Arrival {
-    pub log_index: u64,
-    /// The first log index of the newest index segment, which is still growing.
-    pub segment: u64,
-    /// Whether the cluster's `retention` deletes the records of topics without settings.
-    pub has_retention: bool,
-    pub clock_ms: u64,
-    /// The cluster's total downtime up to the record's arrival.
-    pub downtime_ms: u64,
-    /// Whether `downtime_ms` is provisional. If so, a later entry can correct the time of the record.
-    pub is_unsure: bool,
-    /// Whether the current log entry has used up its budget for deletions. If so, making room for this record deletes
-    /// at most `MIN_DELETIONS_AT_ONCE` old records or runs of records.
-    pub is_out_of_work: bool,
-    /// For a tombstone: whether the caller itself deletes the older records with the same key.
-    pub sweeps_key: bool,
-    /// Whether to store the record as a *light* row (see [`Row::is_light`]). All light rows with the same key count as
-    /// a single record towards the limit of tracked records.
-    pub is_light: bool,
-    /// For an imported record, its age on the source server.
-    pub age_ms: u64,
-}
 
 impl Topic {
     /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
