@@ -29,6 +29,7 @@ pub fn status(node: &NodeSpec) -> Option<NodeStatus> {
 }
 
 /// The reason why an admin request failed.
+#[derive(Debug)]
 pub(crate) struct Refusal {
     pub reason: String,
     /// Whether the failure is temporary, so that a retry can succeed.

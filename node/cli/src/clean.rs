@@ -61,7 +61,7 @@ struct Progress {
     clean_before: u64,
     /// Absent for nodes of older versions.
     cleans_up_to: Option<u64>,
-    /// The size of the log that is still to be rewritten. Absent for nodes of older versions.
+    /// How much the erasure has yet to read. Absent for nodes of older versions.
     bytes_left: Option<u64>,
 }
 
@@ -147,8 +147,7 @@ impl Pace {
             Some(seconds) => format!(", about {} min left", seconds / 60),
             None => String::new(),
         };
-        let total_mib = self.total_bytes.div_ceil(1 << 20);
-        format!("has rewritten {percent}% of {total_mib} MiB{time}")
+        format!("has rewritten {percent}% of its log{time}")
     }
 }
 
@@ -157,6 +156,20 @@ fn retryable_refusal(reason: String) -> Refusal {
         reason,
         may_pass: true,
     }
+}
+
+/// Returns the names of the members if all are done. Otherwise, the refusal has the reasons of all the others, so that a
+/// member that is down does not hide their progress.
+fn all_done(checks: Vec<Result<&str, Refusal>>) -> Result<Vec<&str>, Refusal> {
+    let refusals: Vec<&Refusal> = checks.iter().filter_map(|check| check.as_ref().err()).collect();
+    if refusals.is_empty() {
+        return checks.into_iter().collect();
+    }
+    let reasons: Vec<&str> = refusals.iter().map(|refusal| &*refusal.reason).collect();
+    Err(Refusal {
+        reason: reasons.join("; "),
+        may_pass: refusals.iter().all(|refusal| refusal.may_pass),
+    })
 }
 
 impl Cleaning<'_> {
@@ -181,6 +194,9 @@ impl Cleaning<'_> {
     /// Checks the progress of the erasure once. Returns the final line of output if all members are done.
     async fn step(&mut self) -> Result<String, Refusal> {
         let leader = self.leader().await?;
+        if self.index.is_none() {
+            self.paces.get_mut().clear();
+        }
         let index = match self.index {
             Some(index) => index,
             None => *self.index.insert(
@@ -206,7 +222,7 @@ impl Cleaning<'_> {
             return Err(retryable_refusal(paused.clone()));
         }
         let done = join_all(status.members.iter().map(|member| self.check(member, index))).await;
-        let done: Vec<&str> = done.into_iter().collect::<Result<_, _>>()?;
+        let done = all_done(done)?;
         if done.is_empty() {
             return Err(retryable_refusal(format!("{} is starting", leader.id)));
         }
@@ -245,8 +261,8 @@ impl Cleaning<'_> {
         let Progress {
             raft_id,
             clean_before,
+            cleans_up_to,
             bytes_left,
-            ..
         } = request_json(&node, get("/clean")).await?;
         if raft_id != member.raft_id {
             return Err(retryable_refusal(format!(
@@ -266,7 +282,7 @@ impl Cleaning<'_> {
             ""
         };
         let progress = match bytes_left {
-            _ if status.applied_index < index => "is catching up".to_owned(),
+            _ if cleans_up_to.is_some_and(|end| end < index) => "is catching up".to_owned(),
             Some(left_bytes) => self
                 .pace(raft_id, left_bytes)
                 .describe(left_bytes, Instant::now()),
@@ -294,6 +310,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_member_that_is_down_does_not_hide_the_progress_of_the_others() {
+        let waiting = |reason: &str| Err(retryable_refusal(reason.to_owned()));
+        let checks = vec![
+            waiting("n1: connection refused"),
+            Ok("n2"),
+            waiting("n3 is catching up"),
+        ];
+        let refusal = all_done(checks).expect_err("two members are not done");
+        assert_eq!(refusal.reason, "n1: connection refused; n3 is catching up");
+        assert!(refusal.may_pass);
+    }
+
+    #[test]
     fn the_progress_counts_bytes() {
         let pace = Pace {
             began: Instant::now(),
@@ -301,12 +330,9 @@ mod tests {
         };
         let after =
             |seconds, left_mib: u64| pace.describe(left_mib << 20, pace.began + Duration::from_secs(seconds));
-        assert_eq!(after(5, 1_000), "has rewritten 0% of 1000 MiB");
-        assert_eq!(after(10, 750), "has rewritten 25% of 1000 MiB, about 30 s left");
-        assert_eq!(
-            after(600, 500),
-            "has rewritten 50% of 1000 MiB, about 10 min left"
-        );
+        assert_eq!(after(5, 1_000), "has rewritten 0% of its log");
+        assert_eq!(after(10, 750), "has rewritten 25% of its log, about 30 s left");
+        assert_eq!(after(600, 500), "has rewritten 50% of its log, about 10 min left");
         assert_eq!(after(900, 0), "is deleting its old files");
     }
 }

@@ -47,6 +47,11 @@ impl Chunks {
         self.by_entry.range(entries).next().is_some()
     }
 
+    /// Returns how many of the log entries up to `last_entry` are chunks that are still in use.
+    pub fn count_up_to(&self, last_entry: u64) -> usize {
+        self.by_entry.range(..=last_entry).count()
+    }
+
     /// Returns the chunks that cover the original log entries from `log_index` on, in the order of those entries.
     pub fn chunks_from(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
         self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)

@@ -195,7 +195,7 @@ impl Controls {
         Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
-    /// Returns how many bytes of this node's log the running erasure has yet to copy from.
+    /// Estimates how many bytes the running erasure has yet to read.
     pub fn bytes_left_to_erase(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.bytes_left_to_erase())
     }

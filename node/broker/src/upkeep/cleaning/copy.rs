@@ -9,7 +9,7 @@ use crate::read::live::LiveReader;
 
 /// The target size of a chunk: a log entry of records copied from older entries. It is small, because publishes must
 /// wait while a chunk is written. Records from the same old entry always go into the same chunk.
-const CHUNK_BYTES: usize = 64 << 10;
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
 /// Filling one chunk reads at most this many times the chunk's size from disk. So if most of the records read turn out
 /// to be deleted, the chunk is written before it is full.
 const READS_PER_CHUNK: usize = 16;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::timeout;
 use wiber_protocol::upkeep::Upkeep;
 
-use super::commit;
+use super::{commit, copy::CHUNK_BYTES};
 use crate::{
     platform::runtime,
     replica::{Replica, leader::Leader},
@@ -107,12 +107,19 @@ impl Replica {
         self.running_erasure_end().or_else(cut).unwrap_or(0)
     }
 
-    /// Returns how many bytes of this node's log the running erasure has yet to copy from.
+    /// Estimates how many bytes the running erasure has yet to read. It reads the chunks of earlier cleaning twice: to copy
+    /// them, and with the other entries.
     pub fn bytes_left_to_erase(&self) -> u64 {
-        let end = self.erasure_end_index() + 1;
-        let uncleaned = self.state.read().upkeep.chunks.uncleaned;
+        let last = self.erasure_end_index();
+        let (uncleaned, chunk_count) = {
+            let chunks = &self.state.read().upkeep.chunks;
+            (chunks.uncleaned, chunks.count_up_to(last))
+        };
         let log = self.log.log();
-        log.bytes_before(end).saturating_sub(log.bytes_before(uncleaned))
+        let entry_bytes = log
+            .bytes_before(last + 1)
+            .saturating_sub(log.bytes_before(uncleaned));
+        entry_bytes + chunk_count as u64 * CHUNK_BYTES as u64
     }
 
     /// Returns the index of the oldest entry whose data could still be in this node's files. All earlier entries are

@@ -2,12 +2,7 @@
 //! many cheaply. If the locators are lost or damaged, the node must return the same answers, and its reads must soon be
 //! cheap again. The general simulation also uses locators, but does not count the bytes read.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-    path::PathBuf,
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
 
 use tokio::time::sleep;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
@@ -204,24 +199,23 @@ fn locators_follow_erasure_and_snapshots_and_stale_ones_are_deleted() {
 }
 
 #[test]
-fn the_progress_of_an_erasure_moves_between_its_cuts() {
+fn the_progress_of_an_erasure_moves_with_each_copy() {
     let failure = failure(2, async |case| {
         let replica = leader(case.cluster);
-        replica.erase().await.expect("the erasure begins");
-        let mut left_bytes = vec![replica.bytes_left_to_erase()];
-        let mut cuts = BTreeSet::new();
-        while replica.state().upkeep.unfinished_erase_index().is_some() {
-            sleep(Duration::from_millis(1)).await;
-            left_bytes.push(replica.bytes_left_to_erase());
-            cuts.extend(replica.state().upkeep.cut);
+        // The second erasure copies the chunks of the first.
+        for _ in 0..2 {
+            replica.erase().await.expect("the erasure begins");
+            let mut left_bytes = replica.bytes_left_to_erase();
+            let mut copied_bytes = replica.state().upkeep.copied_bytes;
+            while replica.state().upkeep.unfinished_erase_index().is_some() {
+                sleep(Duration::from_millis(1)).await;
+                let was_left = std::mem::replace(&mut left_bytes, replica.bytes_left_to_erase());
+                let was_copied = std::mem::replace(&mut copied_bytes, replica.state().upkeep.copied_bytes);
+                assert!(left_bytes <= was_left);
+                assert!(left_bytes < was_left || copied_bytes == was_copied);
+            }
+            assert_eq!(left_bytes, 0);
         }
-        left_bytes.dedup();
-        assert!(
-            left_bytes.is_sorted_by(|earlier, later| earlier > later),
-            "{left_bytes:?}"
-        );
-        assert_eq!(left_bytes.last(), Some(&0));
-        assert!(left_bytes.len() > cuts.len() + 1, "{left_bytes:?} {cuts:?}");
     });
     assert_eq!(failure, None);
 }
