@@ -69,8 +69,8 @@ impl Index {
         newest.filter(|_| is_due)
     }
 
-    /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. New segments can be saved
-    /// meanwhile. Fails with `NotFound` if a cut has deleted a needed file. Blocks.
+    /// Writes a full checkpoint at the entry `last_index`, which ends a saved segment. Of the other writes, only a
+    /// cut waits for it. Fails with `NotFound` if a cut has deleted a needed file. Blocks.
     pub(crate) fn write_full_checkpoint(&self, last_index: u64) -> io::Result<()> {
         let _turn = self.encoding.lock();
         let sum = self.sum_intact_segments(last_index + 1)?;

@@ -10,9 +10,9 @@ use wiber_protocol::{
     upkeep::Upkeep,
 };
 use wiber_state::{Change, IndexFileJob, Packer, SealedSegment, State, Topic};
-use wiber_storage::Log;
+use wiber_storage::{Log, is_damage};
 
-use super::{Index, invalid_data_error, not_found, segment_file_name, sum::OnDamage};
+use super::{Index, invalid_data_error, is_lost_snapshot, not_found, segment_file_name, sum::OnDamage};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -87,6 +87,9 @@ impl Index {
                 Ok(segment) if written.cut == cut => {
                     tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
                     self.store_rebuilt(&segment)?;
+                }
+                Err(error) if written.cut == cut && (is_damage(&error) || is_lost_snapshot(&error)) => {
+                    return Err(error);
                 }
                 // A cut has replaced files during the replay, or earlier files need a repair, too.
                 _ => self.rebuild(first, &damage)?,

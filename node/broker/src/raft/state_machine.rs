@@ -42,7 +42,6 @@ use crate::{
         pauses::{yield_if_slice_used, yield_thread},
         runtime,
     },
-    write::memory::level::has_room_for_second_state,
 };
 
 pub(super) type Engine = openraft::Raft<TypeConfig, StateMachine>;
@@ -80,6 +79,10 @@ fn amounts_by_topic<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc
     }
     amounts
 }
+
+/// A follower keeps its old state while it loads a snapshot only if it uses less than this share of its memory. Two states
+/// and a snapshot take more than twice as much as one state, and the newer state can be larger.
+const SECOND_STATE_PERCENT: u64 = 30;
 
 const APPLY_ERROR_PREFIX: &str = "cannot apply log entry";
 
@@ -257,16 +260,18 @@ impl StateMachine {
     fn replace_state(&self, snapshot: wiber_state::Snapshot) -> io::Result<State> {
         let limits = self.state.read().limits;
         let applied = snapshot.checkpoint.applied;
-        let cut_entry = snapshot.checkpoint.cut_entry;
+        self.log.set_cut_entry(snapshot.checkpoint.cut_entry);
         let restore = || State::restore(limits, snapshot, []).map_err(invalid_data_error);
+        // Members must not act on the new state. Those that join meanwhile are dismissed below.
+        self.local_members.dismiss_all();
         let memory = self.memory.as_ref().and_then(|gauge| gauge());
-        let old = if memory.is_none_or(has_room_for_second_state) {
+        let has_room =
+            memory.is_none_or(|memory| memory.own_bytes < memory.allowed_bytes / 100 * SECOND_STATE_PERCENT);
+        let old = if has_room {
             let new = restore()?;
-            self.log.set_cut_entry(cut_entry);
             std::mem::replace(&mut *self.state.write(), new)
         } else {
             tracing::warn!(target: "storage", "pausing to load the leader's snapshot, because the memory cannot hold it beside the old state");
-            self.log.set_cut_entry(cut_entry);
             let mut state = self.state.write();
             *state = State::default();
             std::mem::replace(&mut *state, restore()?)

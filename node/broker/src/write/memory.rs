@@ -60,7 +60,7 @@ impl Memory {
             names.join(" and ")
         };
         format!(
-            "the cluster refuses {REFUSED}, because memory is short on {nodes}; add memory there, or delete topics"
+            "the cluster refuses {REFUSED}, because memory is short on {nodes}; add memory there, or delete topics and restart"
         )
     }
 }

@@ -105,7 +105,9 @@ async fn usage_with_unlocated(
             return Ok(usage);
         };
         let reader = replica.live_reader();
-        let is_stored = runtime::blocking(move || stores_any_original(&reader, entries.start)).await??;
+        let is_stored = runtime::blocking(move || stores_any_original(&reader, entries.start)).await?;
+        // The segments before an unreadable one can still be cut. The scrubber reports the damage.
+        let is_stored = is_stored.unwrap_or(true);
         if is_stored || !emptied.insert(entries.end - 1) {
             return Ok(usage);
         }

@@ -13,8 +13,6 @@ const LOW_PERCENT: u64 = 60;
 const SHORT_PERCENT: u64 = 75;
 /// A level ends only this far below its threshold, so that small changes do not switch it on and off.
 const HYSTERESIS_PERCENT: u64 = 5;
-/// Two states and a snapshot take 2.3 times as much as one state, and the newer state can be larger.
-const SECOND_STATE_PERCENT: u64 = 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
@@ -27,11 +25,6 @@ pub(crate) enum Level {
 
 fn used_percent(memory: MemoryStatus) -> u64 {
     memory.own_bytes.saturating_mul(100) / memory.allowed_bytes.max(1)
-}
-
-/// Returns whether a follower can load the leader's snapshot while it still has its old state.
-pub(crate) fn has_room_for_second_state(memory: MemoryStatus) -> bool {
-    used_percent(memory) < SECOND_STATE_PERCENT
 }
 
 impl Level {
