@@ -122,6 +122,10 @@ impl Index {
 
     /// Has the entries of a damaged locator located again. Does nothing if the locator was replaced meanwhile.
     pub(crate) fn report_damaged_locator(&self, locator: &Arc<Locator>, damage: &Damage) {
+        // Every edit wakes the readers that wait for locators. They would find the same damage, and never pause.
+        if !self.locators.current().contains(locator) {
+            return;
+        }
         let is_news = self.locators.edit(|set| {
             let is_intact = set.contains(locator);
             if is_intact {

@@ -90,6 +90,30 @@ fn only_the_wanted_ids_of_a_snapshot_are_loaded_and_never_damaged_ones() {
 }
 
 #[test]
+fn known_damage_of_a_locator_does_not_wake_its_readers_again() {
+    let (node, _) = with_saved_segments(1);
+    let coverage = Coverage {
+        first_index: 0,
+        last_index: 1,
+        last_position: 0,
+        log_hash: 0,
+        applied: node.state.applied.expect("a position"),
+        log_bytes: 0,
+        has_copies: false,
+    };
+    (node
+        .index
+        .replace_locators(&[], Locator::in_memory(&coverage, [])))
+    .unwrap();
+    let locator = node.index.locators.current().intact[0].clone();
+    let mut changes = node.index.locators.watch();
+    for is_news in [true, false] {
+        node.index.report_damaged_locator(&locator, &Damage::Foreign);
+        assert_eq!(changes.borrow_and_update().has_changed(), is_news);
+    }
+}
+
+#[test]
 fn a_start_uses_the_spare_file() {
     let (node, model) = node_with_snapshot(0);
     node.disk.remove(&node.index.cut_path());
