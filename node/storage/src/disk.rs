@@ -63,6 +63,12 @@ pub trait DiskFile: Send + Sync {
     fn sync_all(&self) -> io::Result<()>;
     /// Advises the system to drop the bytes `from..to` from its cache, so that the next read gets them from the disk.
     fn forget_cached(&self, _from: u64, _to: u64) {}
+    /// Returns whether the byte at `position` can be read without the disk.
+    fn is_cached(&self, _position: u64) -> bool {
+        true
+    }
+    /// Advises the system to load the bytes `from..to` into its cache, and does not wait for them.
+    fn prefetch(&self, _from: u64, _to: u64) {}
 
     /// Returns the whole file.
     fn read_all(&self) -> io::Result<Vec<u8>> {

@@ -178,6 +178,24 @@ impl DiskFile for RealFile {
         }
     }
 
+    /// Returns false, too, on a file system that cannot tell.
+    #[cfg(target_os = "linux")]
+    fn is_cached(&self, position: u64) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let mut byte = [0];
+        let buffers = &mut [io::IoSliceMut::new(&mut byte)];
+        preadv2(&self.0, buffers, position, ReadWriteFlags::NOWAIT).is_ok()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, from: u64, to: u64) {
+        if let Some(len) = std::num::NonZeroU64::new(to.saturating_sub(from))
+            && let Err(error) = rustix::fs::fadvise(&self.0, from, Some(len), rustix::fs::Advice::WillNeed)
+        {
+            tracing::debug!("cannot prefetch a part of the log: {error}");
+        }
+    }
+
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         let written = self.0.write_all_at(buf, position);
         // A disk with larger blocks refuses direct writes. In that case, turn direct writes off for this file, and

@@ -164,4 +164,12 @@ impl DiskFile for TrackedFile {
     fn forget_cached(&self, from: u64, to: u64) {
         self.calls.track_call(0, || self.inner.forget_cached(from, to));
     }
+
+    fn is_cached(&self, position: u64) -> bool {
+        self.calls.track_call(0, || self.inner.is_cached(position))
+    }
+
+    fn prefetch(&self, from: u64, to: u64) {
+        self.calls.track_call(0, || self.inner.prefetch(from, to));
+    }
 }

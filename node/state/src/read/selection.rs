@@ -109,11 +109,12 @@ impl Selection {
 
     /// Returns whether at most `count` records are unread.
     pub fn has_at_most(&self, count: usize) -> bool {
-        self.unread
-            .iter()
-            .flat_map(|stored| stored.offsets.clone())
-            .nth(count)
-            .is_none()
+        self.offsets().nth(count).is_none()
+    }
+
+    /// Returns the offsets of the unread records.
+    pub fn offsets(&self) -> impl Iterator<Item = u64> {
+        self.unread.iter().flat_map(|stored| stored.offsets.clone())
     }
 
     /// Marks the records of [`Self::front`] below `offset` as read.

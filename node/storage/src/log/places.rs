@@ -75,6 +75,25 @@ impl Log {
         self.with_entry_file(place.index, |file, _| read_within(file, place.position, bytes))
     }
 
+    /// Announces calls of [`Self::read_unchecked_at`], so that the disk can work on all of them at once. Does nothing if
+    /// the first part is cached, because the others then usually are, too. Only the reads report errors. May block.
+    pub fn prefetch(&self, parts: impl Iterator<Item = (FramePosition, Range<usize>)>) {
+        let is_in_file = |place: &FramePosition| self.read_hot(place.index, place.index + 1, 0).is_none();
+        for (number, (place, bytes)) in parts.filter(|(place, _)| is_in_file(place)).enumerate() {
+            let from = position_within(place.position, bytes.start);
+            let is_cached = self.with_entry_file(place.index, |file, _| {
+                let is_cached = number == 0 && file.is_cached(from);
+                if !is_cached {
+                    file.prefetch(from, from + bytes.len() as u64);
+                }
+                Ok(is_cached)
+            });
+            if is_cached.unwrap_or(true) {
+                return;
+            }
+        }
+    }
+
     /// Calls `read` with the file of the entry `index`. Fails with `NotFound` if the entry is purged or not flushed.
     fn with_entry_file<T>(
         &self,
@@ -97,8 +116,13 @@ impl Log {
     }
 }
 
+/// Returns where the byte `at` of an entry lies in its file.
+fn position_within(frame: u64, at: usize) -> u64 {
+    frame + (FRAME_HEADER_BYTES + at) as u64
+}
+
 fn read_within(file: &dyn DiskFile, frame: u64, bytes: Range<usize>) -> io::Result<Bytes> {
     let mut read = vec![0; bytes.len()];
-    file.read_at(&mut read, frame + (FRAME_HEADER_BYTES + bytes.start) as u64)?;
+    file.read_at(&mut read, position_within(frame, bytes.start))?;
     Ok(read.into())
 }

@@ -8,6 +8,7 @@ mod endings;
 mod log;
 mod marks;
 mod preallocation;
+mod prefetching;
 mod races;
 mod recovery;
 mod repairs;

@@ -5,7 +5,7 @@ use std::{
     path::Path,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc,
     },
     time::Duration,
@@ -173,12 +173,21 @@ pub(crate) struct HookedDisk {
     pub(crate) before_read: Hook,
     /// Called before the next sync of a file.
     pub(crate) before_sync: Hook,
+    pub(crate) cache: Arc<PageCache>,
+}
+
+#[derive(Default)]
+pub(crate) struct PageCache {
+    pub(crate) is_cold: AtomicBool,
+    /// The bytes of each prefetched range.
+    pub(crate) prefetched: Mutex<Vec<Vec<u8>>>,
 }
 
 struct HookedFile {
     file: Arc<dyn DiskFile>,
     before_read: Hook,
     before_sync: Hook,
+    cache: Arc<PageCache>,
 }
 
 fn run(hook: &Hook) {
@@ -195,6 +204,7 @@ impl HookedDisk {
             file,
             before_read,
             before_sync,
+            cache: Arc::clone(&self.cache),
         })
     }
 }
@@ -253,6 +263,16 @@ impl DiskFile for HookedFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
         run(&self.before_read);
         self.file.read_at(buf, position)
+    }
+
+    fn is_cached(&self, _position: u64) -> bool {
+        !self.cache.is_cold.load(Ordering::SeqCst)
+    }
+
+    fn prefetch(&self, from: u64, to: u64) {
+        let mut bytes = vec![0; usize::try_from(to - from).unwrap()];
+        self.file.read_at(&mut bytes, from).unwrap();
+        self.cache.prefetched.lock().unwrap().push(bytes);
     }
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {

@@ -109,6 +109,14 @@ impl DiskFile for SlowFlushing<dyn DiskFile> {
         self.inner.forget_cached(from, to);
     }
 
+    fn is_cached(&self, position: u64) -> bool {
+        self.inner.is_cached(position)
+    }
+
+    fn prefetch(&self, from: u64, to: u64) {
+        self.inner.prefetch(from, to);
+    }
+
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         self.inner.write_at(buf, position)
     }

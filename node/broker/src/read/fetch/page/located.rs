@@ -1,7 +1,7 @@
 //! Adds records to a page by the locators (`index/locators.rs`). Where they know a record's own bytes, only those are read
 //! and checked.
 
-use std::{io, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{ids::LogId, record::Undecoded};
@@ -161,8 +161,26 @@ impl Page {
     /// reports the cause, and starts a repair of the log.
     fn add_spots(&mut self, reader: &LiveReader, rows: &FoundRows) -> bool {
         let before = self.unread.next_offset();
+        if !self.unread.has_at_most(1) {
+            reader.log.prefetch(self.next_spots(rows));
+        }
         while !self.is_full() && self.add_neighbours(reader, rows).is_some() {}
         self.unread.next_offset() > before
+    }
+
+    /// Returns the places of the next records that the page has room for.
+    fn next_spots(&self, rows: &FoundRows) -> impl Iterator<Item = (FramePosition, Range<usize>)> {
+        let mut left_bytes = self.left_bytes;
+        self.unread.offsets().map_while(move |offset| {
+            let row = rows.containing(offset).filter(|_| left_bytes > 0)?;
+            let spot = row.spot.as_ref()?;
+            left_bytes = left_bytes.saturating_sub(spot.bytes.len());
+            let place = FramePosition {
+                index: row.placed.entry,
+                position: spot.position,
+            };
+            Some((place, spot.bytes.clone()))
+        })
     }
 
     /// Adds the next record, and those that follow it closely in the same entry.
