@@ -185,7 +185,7 @@ impl LogStore {
     }
 
     /// Sets `own_copies_from` to `cut_entry`, the index of the latest entry that ordered a trim of the log's start.
-    /// Call this once the state is restored, with the value from that state.
+    /// Call this whenever a state is loaded, with the value from that state.
     pub(crate) fn set_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }

@@ -13,6 +13,9 @@ use crate::{
     segment::{position_of, segment_path},
 };
 
+/// Parts with a smaller gap are prefetched as one, because each range costs a request to the disk.
+const NEAR_BYTES: u64 = 16 << 10;
+
 /// An entry, and the position of its frame in its segment file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FramePosition {
@@ -79,16 +82,32 @@ impl Log {
     /// the first part is cached, because the others then usually are, too. Only the reads report errors. May block.
     pub fn prefetch(&self, parts: impl Iterator<Item = (FramePosition, Range<usize>)>) {
         let is_in_file = |place: &FramePosition| self.read_hot(place.index, place.index + 1, 0).is_none();
-        for (number, (place, bytes)) in parts.filter(|(place, _)| is_in_file(place)).enumerate() {
-            let from = position_within(place.position, bytes.start);
-            let is_cached = self.with_entry_file(place.index, |file, _| {
-                let is_cached = number == 0 && file.is_cached(from);
-                if !is_cached {
-                    file.prefetch(from, from + bytes.len() as u64);
-                }
-                Ok(is_cached)
+        let mut parts = parts
+            .filter(|(place, _)| is_in_file(place))
+            .map(|(place, bytes)| {
+                let from = position_within(place.position, bytes.start);
+                (place.index, from..from + bytes.len() as u64)
+            })
+            .peekable();
+        let is_cold = parts.peek().is_some_and(|(index, first)| {
+            let is_cached = self.with_entry_file(*index, |file, _| Ok(file.is_cached(first.start)));
+            matches!(is_cached, Ok(false))
+        });
+        if !is_cold {
+            return;
+        }
+        while let Some((index, mut joined)) = parts.next() {
+            // By chance, a part of another file can seem near. That part is then read without an announcement.
+            while let Some((_, near)) =
+                parts.next_if(|(_, next)| (joined.end..joined.end + NEAR_BYTES).contains(&next.start))
+            {
+                joined.end = near.end;
+            }
+            let announced = self.with_entry_file(index, |file, _| {
+                file.prefetch(joined.start, joined.end);
+                Ok(())
             });
-            if is_cached.unwrap_or(true) {
+            if announced.is_err() {
                 return;
             }
         }
