@@ -408,11 +408,11 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'wiber_memory_own_bytes{job="wiber-bad"}', values: "61x20 76x20" }
+      - { series: 'wiber_memory_own_bytes{job="wiber-bad"}', values: "51x20 66x20" }
       - { series: 'wiber_memory_allowed_bytes{job="wiber-bad"}', values: "100x41" }
       - { series: 'wiber_memory_short{job="wiber-bad"}', values: "0x20 1x20" }
       # The peak of one snapshot raises no alert.
-      - { series: 'wiber_memory_own_bytes{job="wiber-good"}', values: "59x14 74 59x13 76 59x10" }
+      - { series: 'wiber_memory_own_bytes{job="wiber-good"}', values: "49x14 64 49x13 66 49x10" }
       - { series: 'wiber_memory_allowed_bytes{job="wiber-good"}', values: "100x41" }
       - { series: 'wiber_memory_short{job="wiber-good"}', values: "0x29 1 0x10" }
     promql_expr_test:

@@ -319,13 +319,13 @@ groups:
           description: "The page Groups and `wiber groups` show the others."
 
       - alert: WiberMemoryFilling
-        expr: wiber_memory_own_bytes / wiber_memory_allowed_bytes >= 0.6
+        expr: wiber_memory_own_bytes / wiber_memory_allowed_bytes >= 0.5
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the memory that it may use."
-          description: "Add memory, or delete topics. From 75% on, the cluster refuses new topics, conversations, rooms, participants and blocks."
+          description: "Add memory, or delete topics. From 65% on, the cluster refuses new topics, conversations, rooms, participants and blocks."
 
       - alert: WiberMemoryShort
         expr: wiber_memory_short == 1

@@ -1,16 +1,16 @@
 //! Decides from a measurement whether a node is short of memory.
 //!
-//! A snapshot, a repair or cleaning needs up to a quarter more than the state for a while. The state therefore stops
-//! growing at 75% of the memory that the node may use, so that the peak stays below 94%. The rest is for the records
-//! that the leader accepts between two measurements.
+//! New conversations still grow with their next messages, and a full checkpoint or a cut needs more for a while. Together
+//! that is a quarter to two fifths. The state therefore stops growing at 65% of the memory that the node may use, so that
+//! the peak stays near 90%. The rest is for the records that the leader accepts between two measurements.
 
 use wiber_protocol::status::{LOW_MEMORY, MemoryStatus};
 
 use super::REFUSED;
 
 /// The alert `WiberMemoryFilling` has the same threshold.
-const LOW_PERCENT: u64 = 60;
-const SHORT_PERCENT: u64 = 75;
+const LOW_PERCENT: u64 = 50;
+const SHORT_PERCENT: u64 = 65;
 /// A level ends only this far below its threshold, so that small changes do not switch it on and off.
 const HYSTERESIS_PERCENT: u64 = 5;
 
@@ -73,15 +73,15 @@ mod tests {
     fn a_warning_precedes_the_shortage_and_both_end_below_their_thresholds() {
         let mut level = Ample;
         for (own_bytes, expected) in [
-            (59, Ample),
-            (60, Low),
-            (74, Low),
-            (75, Short),
-            (70, Short),
-            (69, Low),
-            (74, Low),
-            (55, Low),
-            (54, Ample),
+            (49, Ample),
+            (50, Low),
+            (64, Low),
+            (65, Short),
+            (60, Short),
+            (59, Low),
+            (64, Low),
+            (45, Low),
+            (44, Ample),
             (300, Short),
             (0, Ample),
         ] {

@@ -18,7 +18,7 @@ use wiber_state::mutant::{Mutant, set_active_mutant};
 
 const ALLOWED_BYTES: u64 = 1_000 << 20;
 /// The memory of the small node without any topic.
-const BASE_BYTES: u64 = 650 << 20;
+const BASE_BYTES: u64 = 550 << 20;
 const TOPIC_BYTES: u64 = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(100);
 /// The time within which a restart, an election and the expiry of a notice are over.
@@ -105,7 +105,7 @@ async fn flood(cluster: &Cluster, small: usize, dice: &Dice) -> Result<(), Strin
         if try_ask(cluster, node, &old, 1).await.is_some_and(is_refused) {
             return Err("a message in an existing conversation was refused".to_owned());
         }
-        if own_bytes(&cluster.hosts[small]).is_some_and(|bytes| bytes + bytes / 4 > ALLOWED_BYTES) {
+        if own_bytes(&cluster.hosts[small]).is_some_and(|bytes| bytes + bytes * 2 / 5 > ALLOWED_BYTES) {
             return Err("a snapshot would get the small node killed".to_owned());
         }
         sleep(PAUSE).await;
@@ -192,7 +192,7 @@ fn only_new_topics_and_rows_are_refused_until_enough_is_deleted() {
         let small = prepare(cluster).await;
         let host = &cluster.hosts[small];
         let status = host.status().expect("a status");
-        assert!(status.warnings.concat().contains("has reached 60%"), "{status:?}");
+        assert!(status.warnings.concat().contains("has reached 50%"), "{status:?}");
         assert!(status.short_of_memory.is_empty());
         fill(cluster).await;
         let refusal = &*format!(
