@@ -20,7 +20,7 @@ pub enum RoomError {
     #[error(transparent)]
     Declined(Declined),
     /// A right is missing, or an operator must act first.
-    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_stored "))]
+    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_stored ").trim_start_matches("memory "))]
     Rejected(String),
     /// No node has confirmed the call. A change might still have taken effect.
     #[error("no node has confirmed the call, so try again: {0}")]
@@ -143,5 +143,18 @@ impl Client {
             Reply::changed,
         )
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RoomError;
+
+    #[test]
+    fn a_refusal_reads_as_a_sentence_without_its_code() {
+        for code in ["not_stored", "memory"] {
+            let error = RoomError::Rejected(format!("ERR {code} the cluster refuses this"));
+            assert_eq!(error.to_string(), "the cluster refuses this");
+        }
     }
 }
